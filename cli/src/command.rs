@@ -2,18 +2,16 @@
 
 pub mod bandwidth;
 pub mod build;
+pub mod client_file;
 pub mod cluster_name;
-pub mod command_line;
 pub mod confirmation;
 pub mod connect;
 pub mod descent;
 pub mod exit;
-pub mod help;
-pub mod interrupt;
 pub mod location;
+pub mod machine_options;
 pub mod many_files;
 pub mod name_argument;
-pub mod node_environment;
 pub mod operands;
 pub mod own_client_file;
 pub mod pasted_invitation;

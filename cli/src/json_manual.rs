@@ -2,24 +2,18 @@
 
 mod tables;
 
-use crate::command::command_line::CommandLine;
-use crate::lab::bench::compare::ComparisonReport;
-use crate::lab::bench::json::BenchReport;
-use crate::lab::bench::s3::report::S3BenchReport;
-use crate::lab::chaos::verdict::ChaosReport;
-use crate::lab::cluster::LocalClusterReport;
-use crate::lab::cluster::env::LocalS3Report;
-use crate::lab::cluster::name::ClusterListReport;
-use crate::local::client_file::IssuedClientFile;
+use crate::command::client_file::IssuedClientFile;
 use crate::verb::access::whoami::WhoamiReport;
 use crate::verb::admin::df::SpaceReport;
 use crate::verb::admin::give_up::GiveUpReport;
 use crate::verb::admin::why::report::WhyReport;
+use crate::verb::command_line::CommandLine;
 use crate::verb::file::du::keepers::KeeperUsageReport;
 use crate::verb::file::stat::directory::DirectoryStatReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
-use crate::verb::machine::disks::DiskReport;
-use crate::verb::machine::doctor::Finding;
+use crate::verb::lab::cluster::LocalClusterReport;
+use crate::verb::lab::cluster::env::LocalS3Report;
+use crate::verb::lab::cluster::name::ClusterListReport;
 use crate::verb::machine::invite::InvitationReport;
 use crate::verb::s3::bucket::BucketReport;
 use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
@@ -34,6 +28,12 @@ use dfs_client::report::{
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
+use dfs_lab::bench::compare::ComparisonReport;
+use dfs_lab::bench::json::BenchReport;
+use dfs_lab::bench::s3::report::S3BenchReport;
+use dfs_lab::chaos::verdict::ChaosReport;
+use dfs_machine::disks::DiskReport;
+use dfs_machine::doctor::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::{env, fs};

@@ -9,22 +9,17 @@
 mod command;
 #[cfg(test)]
 mod json_manual;
-mod lab;
 mod local;
-mod machine;
-mod s3;
 mod verb;
 mod view;
 
-pub use lab::launcher::PortReservations;
-
-use command::command_line::CommandLine;
 use command::{exit, pasted_invitation};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
 use local::standard_stream::StandardOutput;
 use std::io::Write;
 use std::process::ExitCode;
+use verb::command_line::CommandLine;
 use view::output;
 
 /// Runs `dfs-cli` with the command line of this process. Returns the exit code.

@@ -1,6 +1,4 @@
 //! Files on this machine: the sources of uploads, the targets of downloads, and certificates.
 
 pub mod base_directory;
-pub mod certificate;
-pub mod client_file;
 pub mod standard_stream;

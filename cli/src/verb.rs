@@ -2,14 +2,17 @@
 
 pub mod access;
 pub mod admin;
+pub mod command_line;
 pub mod completions;
 pub mod file;
+mod help;
+pub mod lab;
 pub mod machine;
 mod man;
 pub mod node;
 pub mod s3;
 
-use crate::lab::{bench, chaos, cluster, demo, sim};
+use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{dashboard, df, events, fsck, give_up, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
 use clap::Subcommand;
@@ -18,6 +21,7 @@ use file::{
     abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
     sync, umount, undelete, upload, verify,
 };
+use lab::{bench, chaos, demo};
 use machine::{disks, doctor, init, invite, join, leave, serve};
 use node::{certs, run};
 

@@ -5,7 +5,7 @@
 
 mod advice;
 
-pub use advice::{NEW_INVITATION, SET_CLOCK, of_directory, of_upload, where_to_look};
+pub use advice::{NEW_INVITATION, SET_CLOCK, no_such_node, of_directory, of_upload, where_to_look};
 
 use std::fmt::{self, Display};
 use std::io;

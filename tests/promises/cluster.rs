@@ -1,6 +1,6 @@
 //! Starts local clusters for tests. A cluster is removed when the last test has dropped it.
 
-use dfs_cli::PortReservations;
+use dfs_lab::launcher::PortReservations;
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;

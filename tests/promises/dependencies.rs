@@ -16,10 +16,22 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"]),
     ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
+    ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
+    ("dfs-lab", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes", "dfs-machine", "dfs-transfer"]),
     ("dfs-transfer", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
     (
         "dfs-cli",
-        &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes", "dfs-dashboard", "dfs-transfer"],
+        &[
+            "dfs-core",
+            "dfs-transport",
+            "dfs-client",
+            "dfs-mount",
+            "dfs-nodes",
+            "dfs-dashboard",
+            "dfs-transfer",
+            "dfs-machine",
+            "dfs-lab",
+        ],
     ),
     (
         "dfs-sim",
@@ -47,6 +59,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-nodes",
             "dfs-cli",
             "dfs-formats",
+            "dfs-lab",
             "dfs-transfer",
         ],
     ),
@@ -127,14 +140,14 @@ fn there_is_one_tls_provider() {
     }
 }
 
-/// Fails if a source file under `path` contains `text`.
+/// Fails if a source file under `path` contains `text`. Files with only tests may.
 fn assert_absent(path: &Path, text: &str) {
     if path.is_dir() {
         let entries = std::fs::read_dir(path).expect("the directory is readable");
         return entries.for_each(|entry| assert_absent(&entry.expect("an entry").path(), text));
     }
     let source = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    assert!(!source.contains(text), "{} must not use {text}", path.display());
+    assert!(path.ends_with("tests.rs") || !source.contains(text), "{} must not use {text}", path.display());
 }
 
 #[test]
@@ -144,11 +157,23 @@ fn folders_do_not_use_the_folders_above_them() {
         ("actors/src/runtime", &["metadata", "storage"][..]),
         ("actors/src/metadata", &["storage"]),
         ("actors/src/storage", &["metadata"]),
-        ("cli/src/local", &["verb", "lab"]),
-        ("cli/src/machine", &["verb", "lab"]),
-        ("cli/src/view", &["verb"]),
+        ("cli/src/local", &["view", "command", "verb"]),
+        ("cli/src/view", &["command", "verb"]),
+        ("cli/src/command", &["verb"]),
     ] {
         others.iter().for_each(|other| assert_absent(&root.join(folder), &format!("crate::{other}::")));
+    }
+}
+
+#[test]
+fn the_libraries_of_the_command_line_do_not_print() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for folder in ["dashboard/src", "lab/src", "machine/src", "transfer/src"] {
+        for text in
+            ["print!", "println!", "io::stdout", "io::stderr", " stdout()", " stderr()", "process::exit", "ExitCode"]
+        {
+            assert_absent(&root.join(folder), text);
+        }
     }
 }
 

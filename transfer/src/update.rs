@@ -2,7 +2,7 @@
 //!
 //! A file with several names is looked at once, and its other names become hard links.
 
-use crate::contents::{self, StoredFile};
+use crate::contents::StoredFile;
 use crate::entry::{FileIdentity, FileNode, Origin};
 use crate::local::hard_link::HardLinks;
 use crate::observer::{Outcome, Transferred};
@@ -11,7 +11,7 @@ use crate::relay::Relay;
 use crate::save::{Saver, write_all};
 use crate::side::{ClusterSide, LocalSide, Side, relative};
 use crate::upload::{UploadMemory, UploadOptions};
-use crate::{Goal, Transfer};
+use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, of_upload};
 use dfs_client::local_file::blocking;
 use dfs_client::{ClientError, DownloadRequest, Progress, Replace, TransferMemory, UploadRequest};

@@ -2,7 +2,7 @@
 
 use crate::command::cluster_name::ClusterName;
 use crate::command::own_client_file;
-use crate::lab::launcher::Layout;
+use crate::local::base_directory::local_cluster;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
@@ -53,7 +53,7 @@ impl ClusterChoice {
     pub fn local_path(&self) -> Result<PathBuf, Failure> {
         match self.name() {
             Some(name) => name.path(),
-            None => self.given().map_or_else(Layout::default_directory, Ok),
+            None => self.given().map_or_else(local_cluster, Ok),
         }
     }
 }

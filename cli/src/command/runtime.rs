@@ -1,8 +1,8 @@
 //! Runs a command in a single-threaded Tokio runtime, and ends it on signals such as Ctrl-C.
 
-use crate::command::interrupt::Interrupt;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
 use std::pin::Pin;
 

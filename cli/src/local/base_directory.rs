@@ -36,6 +36,11 @@ impl BaseDirectory {
     }
 }
 
+/// Returns the default directory of the local cluster: `$XDG_STATE_HOME/dfs/cluster`, or `~/.local/state/dfs/cluster`.
+pub fn local_cluster() -> Result<PathBuf, Failure> {
+    Ok(BaseDirectory::State.path()?.join("cluster"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

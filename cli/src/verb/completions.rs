@@ -4,7 +4,7 @@
 
 mod candidate;
 
-use crate::command::command_line::CommandLine;
+use crate::verb::command_line::CommandLine;
 use crate::view::output::print_bytes;
 use clap::{Args, CommandFactory};
 use clap_complete::env::{CompleteEnv, Shells};

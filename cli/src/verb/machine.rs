@@ -6,5 +6,38 @@ pub mod init;
 pub mod invite;
 pub mod join;
 pub mod leave;
-mod retirement;
 pub mod serve;
+
+use crate::view::output::note;
+use dfs_client::failure::Failure;
+use dfs_machine::directory::{DEFAULT, MachineDirectory};
+use dfs_machine::file::MachineFile;
+use dfs_machine::network;
+
+/// The directories that the unit of the packages makes read-only.
+const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
+
+/// Prints the nodes of a machine, its ports, and how to start it.
+fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
+    let is_packaged = directory.root() == std::path::Path::new(DEFAULT);
+    for node in &file.nodes {
+        let Some(data) = directory.data_of(node) else {
+            let listen = file.settings_of(node);
+            note(format_args!("  {:<11} {}", node.name, listen["listen"].as_str().unwrap_or_default()));
+            continue;
+        };
+        note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
+        if let Some(hidden) = PROTECTED.iter().find(|hidden| is_packaged && data.starts_with(hidden)) {
+            note(format_args!("warning: under systemd, the service cannot write below {hidden}; use /mnt or /srv"));
+        }
+    }
+    note(format_args!("open these ports to all nodes and clients: {}", network::ports_to_open(file)));
+    if directory.service_lock().is_held()? {
+        note("the service is running, and starts new nodes by itself");
+    } else if is_packaged {
+        note("now start the service: systemctl enable --now dfs");
+    } else {
+        note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display()));
+    }
+    Ok(())
+}

@@ -1,6 +1,6 @@
 //! `man`: generates manual pages from the texts of `--help`.
 
-use crate::command::command_line::CommandLine;
+use crate::verb::command_line::CommandLine;
 use crate::view::output::{note, print_bytes};
 use clap::{Args, Command, CommandFactory};
 use clap_mangen::Man;

@@ -37,6 +37,9 @@ pub fn note(text: impl Display) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
+/// Passes the remarks of libraries to [`note`].
+pub const NOTES: dfs_machine::Notes = dfs_machine::Notes(|text| note(text));
+
 /// Prints one JSON value per line to standard output. If the reader closes the pipe, the command continues without
 /// output.
 #[derive(Debug, Default)]

@@ -6,10 +6,9 @@ mod line;
 use crate::view::output::note;
 use crate::view::table::count;
 use crate::view::terminal::Stream;
-use dfs_client::report::moment::span;
+use dfs_client::report::words::{per_second, speed_summary};
 use dfs_client::{AlreadyStored, Progress};
 use dfs_core::id::ChunkIndex;
-use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::UploadDifference;
 use dfs_transfer::{Event, FileProgress, TreeSize};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -98,7 +97,7 @@ impl ProgressDisplay {
         }
         let state = self.state.lock();
         let bytes = state.bytes - state.resumed_bytes();
-        note(format_args!("{done} {}: {}", self.name, summary(bytes, self.started.elapsed())));
+        note(format_args!("{done} {}: {}", self.name, speed_summary(bytes, self.started.elapsed())));
         if let (chunks @ 1.., _) = state.differing {
             note(format_args!("uploaded {} again because the file had changed", count(chunks, "chunk", "chunks")));
         }
@@ -331,15 +330,6 @@ impl Progress for ShareOfFile<'_> {
     }
 }
 
-/// Formats the size, duration and rate of a finished transfer, such as `3 MiB in 850 ms (3.5 MiB/s)`.
-pub fn summary(bytes: u64, took: Duration) -> String {
-    format!("{} in {} ({}/s)", ByteCount(bytes), span(took), ByteCount(per_second(bytes, took)))
-}
-
-fn per_second(bytes: u64, took: Duration) -> u64 {
-    u64::try_from(u128::from(bytes) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -357,6 +347,6 @@ mod tests {
 
     #[test]
     fn the_summary_has_the_rate() {
-        assert_eq!(summary(3 << 20, Duration::from_millis(500)), "3 MiB in 500 ms (6 MiB/s)");
+        assert_eq!(speed_summary(3 << 20, Duration::from_millis(500)), "3 MiB in 500 ms (6 MiB/s)");
     }
 }

@@ -11,7 +11,7 @@ const LABEL_COLUMNS: usize = 10;
 /// A text table with two spaces between columns. Columns whose heading begins with `>` are aligned to the right.
 pub struct Table<const N: usize> {
     heading: [&'static str; N],
-    rows: Vec<[String; N]>,
+    rows: Vec<Vec<String>>,
     shows_heading: bool,
 }
 
@@ -26,7 +26,7 @@ impl<const N: usize> Table<N> {
     }
 
     pub fn row(&mut self, cells: [&dyn Display; N]) {
-        self.rows.push(cells.map(|cell| cell.to_string()));
+        self.rows.push(cells.iter().map(ToString::to_string).collect());
     }
 }
 
@@ -37,23 +37,31 @@ impl<const N: usize> Display for Table<N> {
 }
 
 impl<const N: usize> Table<N> {
-    /// Formats the table with lines of at most `room` columns. Nothing is left out: long text continues on the next
-    /// line, and columns that still do not fit follow as another table, which repeats the first column.
     fn fitted(&self, room: usize) -> String {
-        let heading = self.heading.map(|name| name.trim_start_matches('>').to_owned());
-        let columns = (0..N).map(|index| {
-            let cells = self.rows.iter().chain([&heading]).map(|row| width(&row[index]));
-            Column { index, width: cells.max().unwrap_or(0), is_number: self.heading[index].starts_with('>') }
-        });
-        let parts = split(columns, room).into_iter().map(|mut columns| {
-            let gap = narrow(&mut columns, room);
-            let heading = self.shows_heading.then(|| lines(&heading, &columns, gap, |_| Some(Tone::Heading)));
-            let rows =
-                self.rows.iter().map(|row| lines(row, &columns, gap, |index| tone(self.heading[index], &row[index])));
-            heading.into_iter().chain(rows).collect::<String>()
-        });
-        parts.collect::<Vec<_>>().join("\n")
+        fit(&self.heading, &self.rows, self.shows_heading, room)
     }
+}
+
+/// Formats the table of a library like a [`Table`].
+pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
+    fit(heading, rows, true, Stream::Output.columns())
+}
+
+/// Formats the table with lines of at most `room` columns. Nothing is left out: long text continues on the next
+/// line, and columns that still do not fit follow as another table, which repeats the first column.
+fn fit(names: &[&'static str], rows: &[Vec<String>], shows_heading: bool, room: usize) -> String {
+    let heading = names.iter().map(|name| name.trim_start_matches('>').to_owned()).collect::<Vec<_>>();
+    let columns = (0..names.len()).map(|index| {
+        let cells = rows.iter().chain([&heading]).map(|row| width(&row[index]));
+        Column { index, width: cells.max().unwrap_or(0), is_number: names[index].starts_with('>') }
+    });
+    let parts = split(columns, room).into_iter().map(|mut columns| {
+        let gap = narrow(&mut columns, room);
+        let heading = shows_heading.then(|| lines(&heading, &columns, gap, |_| Some(Tone::Heading)));
+        let rows = rows.iter().map(|row| lines(row, &columns, gap, |index| tone(names[index], &row[index])));
+        heading.into_iter().chain(rows).collect::<String>()
+    });
+    parts.collect::<Vec<_>>().join("\n")
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,14 +1,15 @@
 //! Short descriptions of nodes, chunks and files, which the command line and the dashboard share.
 
-use super::moment::span_ms;
+use super::moment::{span, span_ms};
 use crate::NodeReport;
-use dfs_core::id::ChunkIndex;
+use dfs_core::id::{ChunkIndex, NodeName};
 use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
     ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
+use std::time::Duration;
 
 /// Returns the chunks that an extent uses.
 pub fn chunk_range(extent: &Extent) -> ExplainChunks {
@@ -132,4 +133,23 @@ pub fn member_state(member: &NodeReport) -> String {
         }
         Err(_) => "no response".to_owned(),
     }
+}
+
+/// Maximum number of nodes that a list names.
+const NAMES_MAX: usize = 4;
+
+/// Lists the first few nodes, and counts the others.
+pub fn names(nodes: &[NodeName]) -> String {
+    let listed = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
+    if nodes.len() > NAMES_MAX { format!("{listed} and {} more", nodes.len() - NAMES_MAX) } else { listed }
+}
+
+/// Formats the size, duration and rate of a finished transfer, such as `3 MiB in 850 ms (3.5 MiB/s)`.
+pub fn speed_summary(bytes: u64, took: Duration) -> String {
+    format!("{} in {} ({}/s)", ByteCount(bytes), span(took), ByteCount(per_second(bytes, took)))
+}
+
+/// Returns the rate of a transfer in bytes per second.
+pub fn per_second(bytes: u64, took: Duration) -> u64 {
+    u64::try_from(u128::from(bytes) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX)
 }

@@ -1,13 +1,13 @@
 //! `users`: adds, changes, shows and removes users, and issues their client files.
 
 use super::{bucket_limit, grant_table, names, principal_name};
+use crate::command::client_file::{ClientFileArgs, IssuedClientFile};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
-use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
 use crate::verb::file::quota::file_limit;
 use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};

@@ -93,7 +93,7 @@ impl MetaArgs {
                     async |_, client| {
                         let nodes = client.admin().nodes().await?;
                         if !nodes.metadata.iter().any(|known| known.address.node == node.id) {
-                            return Err(super::nodes::no_such_node(node));
+                            return Err(dfs_client::failure::no_such_node(node));
                         }
                         client.admin().remove_metadata_node(node.id).await?;
                         note(format_args!("removed {node}; stop its process"));

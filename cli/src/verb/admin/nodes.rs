@@ -5,12 +5,12 @@ pub mod mode;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
+use crate::view::leaderless;
 use crate::view::output::show;
 use crate::view::table::Table;
-use crate::view::{leaderless, node_list};
 use clap::{Args, Subcommand};
 use detail::Detail;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::moment::span_ms;
 use dfs_client::report::{NodesReport, words};
 use dfs_client::{ClusterNodes, Leaderless, MemberDescriptions};
@@ -81,10 +81,6 @@ impl NodesArgs {
     }
 }
 
-pub fn no_such_node(node: NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
-}
-
 fn or_unknown<T: ToString>(value: Option<T>) -> String {
     value.map_or("?".to_owned(), |value| value.to_string())
 }
@@ -149,7 +145,7 @@ fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     metadata.chain(storage).for_each(|(build, name)| builds.entry(build).or_default().push(name));
     let mut table = Table::new(["VERSION", "NODES"]);
     for (build, names) in builds.iter().rev() {
-        let names = if builds.len() == 1 { "all".to_owned() } else { node_list::names(names) };
+        let names = if builds.len() == 1 { "all".to_owned() } else { words::names(names) };
         table.row([&or_unknown(*build), &names]);
     }
     table.to_string()

@@ -3,12 +3,12 @@
 use super::meta::backup::back_up;
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::view::node_list::names;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::UpgradeReport;
+use dfs_client::report::words::names;
 use dfs_client::{Client, UpgradeStatus};
 use dfs_core::id::NodeName;
 use dfs_transport::world::World;

@@ -154,8 +154,8 @@ pub fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::command_line::CommandLine;
     use crate::verb::Verb;
+    use crate::verb::command_line::CommandLine;
     use clap::Parser;
 
     fn change(arguments: &str) -> Result<Option<QuotaChange>, clap::Error> {

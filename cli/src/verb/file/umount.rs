@@ -1,10 +1,10 @@
 //! `dfs-cli umount`: unmounts a cluster when everything is stored.
 
 use crate::command::runtime;
-use crate::lab::launcher::Process;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_lab::launcher::Process;
 use dfs_mount::{MountPoint, MountStatus};
 use std::io::ErrorKind;
 use std::path::PathBuf;

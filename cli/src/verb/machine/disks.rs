@@ -1,32 +1,17 @@
 //! `disks`: lists, adds, replaces and removes the disks of this machine, with the identity of the host.
 
-mod replace;
-
-use super::retirement::retire;
-use super::serve;
+use crate::command::machine_options::{CheckArgs, DiskArgs, MachineArgs};
 use crate::command::runtime::run_with_client;
-use crate::machine::directory::{MachineArgs, MachineDirectory};
-use crate::machine::disk::NamedPath;
-use crate::machine::enrolment::{CheckArgs, Enrolment};
-use crate::machine::file::{MachineFile, MachineNode};
-use crate::machine::probe::DiskCondition;
-use crate::machine::{enrolment, network, original, probe};
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::words;
-use dfs_client::{Client, ClusterNodes};
-use dfs_core::id::{NodeName, Role};
+use dfs_client::failure::Failure;
+use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
-use dfs_transport::world::World;
-use futures_util::future::join_all;
-use replace::ReplaceArgs;
-use schemars::JsonSchema;
-use serde::Serialize;
-use std::ffi::OsString;
-use std::path::PathBuf;
-use std::time::Duration;
+use dfs_machine::disk::NamedPath;
+use dfs_machine::disks;
+use dfs_machine::disks::{DiskChoice, DiskReport, Removal};
+use dfs_machine::replace::Replacement;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -37,8 +22,14 @@ Examples:
 
 Run them as root on the machine. They need no invitation, and the service follows them at once.";
 
-/// How long `list` waits for a disk.
-const DISK_WITHIN: Duration = Duration::from_secs(3);
+const REPLACE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli disks replace /mnt/disk2                 a new disk is mounted in its place
+  dfs-cli disks replace storage-4 /mnt/disk5
+  dfs-cli disks replace metadata-2                 after its data was lost, or moved aside
+  dfs-cli disks replace storage-4 --keep-data      its log says that it had another disk before
+
+The node keeps its number and port. The copies on its old disk no longer count, and repair makes them again. For a disk that still works, add the new one and remove the old one instead.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -84,24 +75,25 @@ enum DisksVerb {
     },
 }
 
-/// A node of this machine.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct DiskReport {
-    /// The name of the node, such as `storage-3`.
-    node: String,
-    /// Its data directory. A gateway has none.
-    directory: Option<PathBuf>,
-    /// Its UDP port, or the TCP port of a gateway.
-    port: u16,
-    /// Its state as in `nodes`, or `not in the cluster`. The cluster does not track gateways.
-    state: Option<String>,
-    /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of another node, `fails`, `no response` or
-    /// `unknown`. `doctor` has the details.
-    disk: Option<String>,
-    /// The size of its chunks.
-    used_bytes: Option<u64>,
-    /// The space that is left for chunks.
-    free_bytes: Option<u64>,
+#[derive(Args, Debug)]
+#[command(after_help = REPLACE_EXAMPLES)]
+struct ReplaceArgs {
+    /// The failed disk: its directory, or the name of its node
+    #[arg(value_name = "DIR|NODE")]
+    old: DiskChoice,
+    /// Empty directory on the new disk [default: the same]
+    #[arg(value_name = "NEW")]
+    new: Option<NamedPath>,
+    /// Accept a disk that has data of this storage node, such as after a recovery from an older backup
+    #[arg(long, conflicts_with = "new")]
+    keep_data: bool,
+    #[command(flatten)]
+    disks: DiskArgs,
+    /// Continue although some chunks have no other copy, or the cluster cannot be asked
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    machine: MachineArgs,
 }
 
 impl DisksArgs {
@@ -114,60 +106,57 @@ impl DisksArgs {
         let file = directory.read()?;
         run_with_client(
             |world| directory.client(world, &file),
-            async |world, client| match &self.verb {
-                DisksVerb::List { json, .. } => list(&directory, &file, client, *json).await,
-                DisksVerb::Add { data, checks, .. } => add(world, &directory, &file, client, data, *checks).await,
-                DisksVerb::Replace(arguments) => arguments.run(world, &directory, &file, client).await,
+            async |world, client| match self.verb {
+                DisksVerb::List { json, .. } => {
+                    let (reports, failure) = disks::list(&directory, &file, client).await;
+                    show(reports, json).and(failure.map_or(Ok(()), Err))
+                }
+                DisksVerb::Add { data, checks, .. } => {
+                    let (file, has_changed) =
+                        disks::add(world, &directory, &file, client, &data, checks.into()).await?;
+                    match has_changed {
+                        true => note(format_args!("{} now has:", file.name)),
+                        false => note(
+                            "nothing to add; for a new disk in the place of an old one, use `dfs-cli disks replace`. This machine has:",
+                        ),
+                    }
+                    super::report(&directory, &file)
+                }
+                DisksVerb::Replace(ReplaceArgs {
+                    old, new, keep_data, disks: DiskArgs { same_disk }, force, ..
+                }) => {
+                    let replacement = Replacement { old, new, keep_data, same_disk, force };
+                    let (node, path) = replacement.run(world, &directory, &file, client).await?;
+                    note(format_args!(
+                        "{node} starts again in {}; `dfs-cli status` shows when it has its data back",
+                        path.display()
+                    ));
+                    Ok(())
+                }
                 DisksVerb::Remove { disk, .. } => {
-                    remove(world, &directory, &file, client, disk.find(&directory, &file)?).await
+                    let (node, removal) = disks::remove(world, &directory, &file, client, &disk).await?;
+                    note(removal_text(node, removal));
+                    Ok(())
                 }
             },
         )
     }
 }
 
-/// How the command line names a disk of this machine.
-#[derive(Clone, Debug)]
-enum DiskChoice {
-    Node(NodeName),
-    Directory(NamedPath),
-}
-
-impl From<OsString> for DiskChoice {
-    fn from(argument: OsString) -> DiskChoice {
-        let name = argument.to_str().and_then(|text| text.parse().ok());
-        name.map_or_else(|| DiskChoice::Directory(argument.into()), DiskChoice::Node)
+fn removal_text(node: NodeName, removal: Removal) -> String {
+    match removal {
+        // The directory may have the disk of another node.
+        Removal::Drained => format!("removed {node}; the disk whose file NODE names {node} can be wiped"),
+        Removal::Earlier => {
+            format!("removed {node}; it had already left the cluster, so keep its disk until `dfs-cli fsck` succeeds")
+        }
+        Removal::Unregistered => format!("removed {node}; the cluster did not know it, so nothing was moved"),
     }
 }
 
-impl DiskChoice {
-    /// Finds the node, if possible without touching a disk that may hang.
-    fn find<'f>(&self, directory: &MachineDirectory, file: &'f MachineFile) -> Result<&'f MachineNode, Failure> {
-        let nodes = || file.nodes.iter().filter(|node| node.data.is_some());
-        let with = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
-        let (found, given) = match self {
-            DiskChoice::Node(name) => (nodes().find(|node| node.name == *name), name.to_string()),
-            DiskChoice::Directory(named) => {
-                let path = named.path();
-                let found = with(std::path::absolute(path).ok()).or_else(|| with(path.canonicalize().ok()));
-                (found, path.display().to_string())
-            }
-        };
-        found.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format_args!("{given} is no disk of this machine"))
-                .hint("see `dfs-cli disks list`")
-        })
-    }
-}
-
-async fn list(directory: &MachineDirectory, file: &MachineFile, client: &Client, as_json: bool) -> Result<(), Failure> {
-    // The cluster learns only after many seconds that a disk hangs, and only if its node uses it.
-    let test = async |node| Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_WITHIN).await);
-    let admin = client.admin();
-    let (known, disks) = tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(test)));
-    let reports = file.nodes.iter().zip(disks).map(|(node, disk)| describe(directory, node, disk, known.as_ref().ok()));
+fn show(reports: Vec<DiskReport>, as_json: bool) -> Result<(), Failure> {
     if as_json {
-        print_lines(reports)?;
+        print_lines(reports)
     } else {
         let mut table = Table::new(["NODE", ">PORT", "STATE", "DISK", ">USED", ">FREE", "DIRECTORY"]);
         for DiskReport { node, directory, port, state, disk, used_bytes, free_bytes } in reports {
@@ -183,96 +172,6 @@ async fn list(directory: &MachineDirectory, file: &MachineFile, client: &Client,
                 &directory.unwrap_or_default().display(),
             ]);
         }
-        print(table)?;
+        print(table)
     }
-    Ok(known.map(drop)?)
-}
-
-fn describe(
-    directory: &MachineDirectory,
-    node: &MachineNode,
-    disk: Option<DiskCondition>,
-    known: Option<&ClusterNodes>,
-) -> DiskReport {
-    let NodeName { role, id } = node.name;
-    let storage =
-        known.and_then(|known| known.storage.iter().find(|info| role == Role::Storage && info.address.node == id));
-    let member =
-        known.and_then(|known| known.metadata.iter().find(|info| role == Role::Metadata && info.address.node == id));
-    let member = member.map(|info| if info.responds() { words::member_role(info) } else { "silent" }.to_owned());
-    let state = storage.map(words::storage_state).or(member).unwrap_or_else(|| "not in the cluster".to_owned());
-    let load = storage.and_then(|info| info.load);
-    DiskReport {
-        node: node.name.to_string(),
-        directory: directory.data_of(node),
-        port: node.port,
-        state: (known.is_some() && role != Role::Gateway).then_some(state),
-        disk: disk.map(|disk| match disk {
-            DiskCondition::Works { .. } => "ok".to_owned(),
-            DiskCondition::Unlabelled => "no data".to_owned(),
-            DiskCondition::OfOtherNode(other) => format!("of {other}"),
-            DiskCondition::Fails(_) => "fails".to_owned(),
-            DiskCondition::Silent => "no response".to_owned(),
-            DiskCondition::Unknown(_) => "unknown".to_owned(),
-        }),
-        used_bytes: load.map(|load| load.chunk_bytes),
-        free_bytes: load.map(|load| load.available_bytes),
-    }
-}
-
-async fn add(
-    world: &World,
-    directory: &MachineDirectory,
-    known: &MachineFile,
-    client: &Client,
-    data: &[NamedPath],
-    checks: CheckArgs,
-) -> Result<(), Failure> {
-    let (_lock, mut file) = directory.lock_and_read(known).await?;
-    let mut enrolment = Enrolment::new(directory, file.clone());
-    enrolment.add_disks(data, checks.disks)?;
-    if enrolment.is_empty() {
-        note(
-            "nothing to add; for a new disk in the place of an old one, use `dfs-cli disks replace`. This machine has:",
-        );
-    } else {
-        enrolment.check_nodes(client, checks).await?;
-        file = enrolment.complete(world, client).await?;
-        note(format_args!("{} now has:", file.name));
-    }
-    enrolment::report(directory, &file)
-}
-
-async fn remove(
-    world: &World,
-    directory: &MachineDirectory,
-    file: &MachineFile,
-    client: &Client,
-    node: &MachineNode,
-) -> Result<(), Failure> {
-    if node.name.role != Role::Storage {
-        return Err(Failure::new(FailureKind::Usage, format_args!("{} is no storage node", node.name))
-            .hint("`dfs-cli leave` removes it with its machine"));
-    }
-    original::check(file, node, &client.admin().nodes().await?)?;
-    let retirement = retire(world, directory, client, &[node]).await?;
-    let (_lock, mut file) = directory.lock_and_read(file).await?;
-    let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
-    directory.write(&file)?;
-    directory.remove_identity(node.name)?;
-    // If another command has removed the node, a new one may have its port.
-    let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
-    serve::wait_for_stop(directory, &removed, is_stopped).await?;
-    if retirement.drained.contains(&node.name) {
-        // The directory may have the disk of another node.
-        note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
-    } else if retirement.locks.is_empty() {
-        note(format_args!(
-            "removed {}; it had already left the cluster, so keep its disk until `dfs-cli fsck` succeeds",
-            node.name
-        ));
-    } else {
-        note(format_args!("removed {}; the cluster did not know it, so nothing was moved", node.name));
-    }
-    Ok(())
 }

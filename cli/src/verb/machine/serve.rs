@@ -1,30 +1,12 @@
-//! `serve`: the service of a machine. It runs each node as a child process, and restarts those that end.
-//!
-//! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
-//! and follows the changes of `disks`, `join` and `leave`.
+//! `serve`: the service of a machine.
 
-mod child;
-mod notifier;
-
-use crate::command::interrupt::Interrupt;
+use crate::command::machine_options::MachineArgs;
 use crate::command::runtime;
-use crate::machine::directory::{MachineArgs, MachineDirectory};
-use crate::machine::file::{MachineFile, MachineNode};
 use crate::view::logging;
-use crate::view::node_list::names;
-use crate::view::output::note;
-use child::Children;
 use clap::Args;
-use dfs_client::Client;
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::backoff::Backoff;
-use dfs_core::id::Role;
-use dfs_core::wire::NodeAddress;
-use dfs_nodes::settings::{GatewaySettings, LogFilter, LogFormat, NodeSettings};
-use dfs_transport::world::World;
-use notifier::Notifier;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use dfs_client::failure::Failure;
+use dfs_machine::serve::{prepare, serve};
+use dfs_nodes::settings::{LogFilter, LogFormat};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,13 +14,6 @@ Examples:
   dfs-cli serve --dir /srv/dfs
 
 It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each disk, and for a metadata node and a gateway. A disk that fails, hangs or is not mounted stops only its own. All log to standard error.";
-
-/// How often the service looks at its children and at `machine.toml`.
-const TICK: Duration = Duration::from_millis(250);
-/// How often it asks for the addresses of the metadata nodes.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after it could not, or could not add its own metadata node.
-const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -50,137 +25,11 @@ pub struct ServeArgs {
 impl ServeArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
-        directory.privileges.renounce()?;
-        let file = directory.read()?;
-        for node in &file.nodes {
-            match node.name.role {
-                Role::Gateway => directory.settings((&file, node), GatewaySettings::load).map(drop)?,
-                role => directory.settings((&file, node), |sources| NodeSettings::load(role, sources)).map(drop)?,
-            }
-        }
+        let file = prepare(&directory)?;
         runtime::run(async |world| {
-            let lock = directory.service_lock().try_acquire().await?;
-            let _lock = lock.ok_or_else(|| {
-                Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already")
-            })?;
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = world.scope.spawn(repeats.report()).owned();
             serve(&world, &directory, file).await
         })
     }
-}
-
-async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -> Result<(), Failure> {
-    let (mut interrupt, mut notifier) = (Interrupt::listen()?, Notifier::from_environment());
-    let (client, mut children) = (directory.client(world, &file)?, Children::new(directory.root()));
-    tracing::info!(host = file.name, version = crate::command::build::VERSION, "starting");
-    children.follow(&file.nodes);
-    notifier.send("READY=1");
-    let supervise = async {
-        loop {
-            sleep(TICK).await;
-            match directory.find() {
-                Ok(Some(new)) if new.is_same_host(&file) => children.follow(&new.nodes),
-                // systemd restarts a service that fails.
-                Ok(Some(_)) => {
-                    return Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
-                        .hint("start the service again"));
-                }
-                Ok(None) => {
-                    tracing::info!("this machine has left its cluster");
-                    return Ok(());
-                }
-                Err(failure) => {
-                    tracing::warn!("the nodes stay as they are: {}", failure.message);
-                    children.tend();
-                }
-            }
-            notifier.report(&children.status());
-        }
-    };
-    let mut outcome = Ok(());
-    tokio::select! {
-        ended = supervise => outcome = ended,
-        () = follow_members(world, directory, &file, &client) => {}
-        () = interrupt.received() => tracing::info!("shutting down"),
-    }
-    notifier.send("STOPPING=1");
-    while !children.are_stopped() {
-        children.follow(&[]);
-        notifier.report(&children.status());
-        tokio::select! {
-            () = sleep(TICK / 5) => {}
-            // The children end with this process. That is safe: all acknowledged data is on stable storage.
-            () = interrupt.received() => break,
-        }
-    }
-    outcome
-}
-
-/// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when
-/// `are_stopped` says so or the service does not run, or with a warning when the service should have given up.
-pub async fn wait_for_stop(
-    directory: &MachineDirectory,
-    nodes: &[MachineNode],
-    are_stopped: impl AsyncFn() -> bool,
-) -> Result<(), Failure> {
-    let longest = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
-    let end = Instant::now() + longest + child::KILL_WITHIN + 4 * TICK;
-    while directory.service_lock().is_held()? && !are_stopped().await {
-        if Instant::now() >= end {
-            let nodes = names(&nodes.iter().map(|node| node.name).collect::<Vec<_>>());
-            note(format_args!("warning: the service has not stopped {nodes} yet; see its log"));
-            break;
-        }
-        sleep(TICK / 5).await;
-    }
-    Ok(())
-}
-
-/// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own one a member. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
-    let mut failures = 0;
-    loop {
-        let own = || directory.find().ok().flatten().and_then(|file| own_member(&file));
-        let (before, mut pause) = (own(), MEMBERS_INTERVAL);
-        match update_members(directory, known, client, before).await {
-            Ok(()) => failures = 0,
-            Err(failure) => {
-                failures += 1;
-                pause = MEMBERS_BACKOFF.after(failures, world.entropy.number());
-                // The first tries come before the nodes have started.
-                if pause > 10 * TICK {
-                    tracing::warn!("{}", failure.message);
-                }
-            }
-        }
-        let end = Instant::now() + pause;
-        while Instant::now() < end && own() == before {
-            sleep(TICK).await;
-        }
-    }
-}
-
-fn own_member(file: &MachineFile) -> Option<NodeAddress> {
-    file.nodes_of(Role::Metadata).next().map(|node| NodeAddress { node: node.name.id, address: file.address_of(node) })
-}
-
-async fn update_members(
-    directory: &MachineDirectory,
-    known: &MachineFile,
-    client: &Client,
-    own: Option<NodeAddress>,
-) -> Result<(), Failure> {
-    let members = client.admin().members().await?;
-    directory.update(known, |file| file.set_members(&members)).await?;
-    if let Some(own) = own.filter(|own| members.iter().all(|member| member.node != own.node)) {
-        let advice = |failure: Failure| Failure {
-            message: format!("metadata-{} is not a member: {}", own.node, failure.message),
-            ..failure
-        };
-        client.admin().add_metadata_node(own).await.map_err(|error| advice(error.into()))?;
-        tracing::info!("metadata-{} has joined the metadata cluster", own.node);
-        directory.update(known, |file| file.metadata.push(own.address.into())).await?;
-    }
-    Ok(())
 }

@@ -5,13 +5,10 @@ mod list;
 mod recovery;
 mod revoke;
 
+use crate::command::client_file::authority_directory;
 use crate::command::connect::ClusterChoice;
 use crate::command::runtime;
-use crate::lab::launcher::Shape;
-use crate::local::certificate;
-use crate::local::certificate::CertificateDirectory;
-use crate::local::client_file::authority_directory;
-use crate::view::output::print;
+use crate::view::output::{NOTES, print};
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
 use dfs_client::cluster::ClusterFile;
@@ -19,6 +16,9 @@ use dfs_client::failure::Failure;
 use dfs_client::report::moment::{span, utc};
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
+use dfs_lab::certificate;
+use dfs_lab::certificate::CertificateDirectory;
+use dfs_lab::launcher::Shape;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
 
@@ -119,18 +119,18 @@ impl CertsVerb {
             CertsVerb::Dev { dir, metadata, storage, gateways } => {
                 let shape = Shape::new(metadata, storage)?.with_gateways(gateways)?;
                 let nodes = shape.names().map(|name| (name.role, name.id.to_string()));
-                let paths = CertificateDirectory::new(&dir).complete(&world, nodes)?;
+                let paths = CertificateDirectory::new(&dir, NOTES).complete(&world, nodes)?;
                 if paths.is_empty() {
                     return print(format_args!("all certificates exist in {}\n", dir.display()));
                 }
                 print(paths.iter().map(|path| created(path)).collect::<String>())
             }
             CertsVerb::Ca { dir } => {
-                let files = CertificateDirectory::new(&dir).create_authority(&world)?;
+                let files = CertificateDirectory::new(&dir, NOTES).create_authority(&world)?;
                 print(created(&files.certificate) + &created(&files.key))
             }
             CertsVerb::Issue { role, name, days, dir } => {
-                let files = CertificateDirectory::new(&dir).issue(&world, role, &name, days)?;
+                let files = CertificateDirectory::new(&dir, NOTES).issue(&world, role, &name, days)?;
                 print(created(&files.certificate) + &created(&files.key))
             }
             CertsVerb::Renew(_) => unreachable!("it may change the user, so it runs before any thread"),

@@ -1,26 +1,23 @@
 //! `node`: runs one node of a cluster, or an S3 gateway.
 
-mod daemon;
 mod flags;
-mod gateway;
 mod members;
-mod service_disk;
-mod watchdog;
 
-use crate::command::runtime;
-use crate::machine::directory::{MachineArgs, MachineDirectory};
+use crate::command::machine_options::MachineArgs;
+use crate::command::{build, runtime};
 use crate::view::logging;
 use clap::Args;
-use daemon::Initialisation;
-pub use daemon::STOP_TIMEOUT;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
+use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_machine::directory::MachineDirectory;
+use dfs_machine::node as daemon;
+use dfs_machine::node::{Initialisation, ServiceDisk, gateway};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsError, SettingsFile, Sources};
 use flags::SettingFlags;
 use members::Members;
-use service_disk::ServiceDisk;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
@@ -97,7 +94,10 @@ impl NodeArgs {
         let repeats =
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
-        daemon::run(settings, disk.as_ref(), initialisation, repeats, self.fault_file).map_err(|failure| match &disk {
+        let threads = if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
+        let work =
+            daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats.report(), self.fault_file);
+        runtime::block_on_with(threads, work).map_err(|failure| match &disk {
             // The nodes of a service share one log.
             Some(ServiceDisk { label, path, .. }) => {
                 Failure { message: format!("{} in {}: {}", label.node, path.display(), failure.message), ..failure }
@@ -143,7 +143,11 @@ impl NodeArgs {
         }
         runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
-        gateway::run(&settings, lock, logging::start(settings.name(), &settings.log_level, settings.log_format, None)?)
+        let repeats = logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
+        runtime::run(async |world| {
+            let _reporting = world.scope.spawn(repeats.report()).owned();
+            gateway::run(&world, &settings, lock).await
+        })
     }
 
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {

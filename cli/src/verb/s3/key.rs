@@ -3,9 +3,8 @@
 use super::secret::read_secret;
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::lab::cluster::DirectoryArgs;
-use crate::s3::{Credentials, Endpoint, REGION};
 use crate::verb::access::principal_name;
+use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
@@ -15,6 +14,7 @@ use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, World};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret};
+use dfs_lab::s3::{Credentials, Endpoint, REGION};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;

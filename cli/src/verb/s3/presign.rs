@@ -1,14 +1,14 @@
 //! `s3 presign`: signs a URL for one object. It sends no request.
 
 use crate::command::runtime::run;
-use crate::lab::cluster::DirectoryArgs;
-use crate::s3::{Credentials, Endpoint, REGION, Request, presign};
+use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::print;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::parse_span;
 use dfs_client::{FileName, World};
 use dfs_core::wire::metadata::BucketName;
+use dfs_lab::s3::{Credentials, Endpoint, REGION, Request, presign};
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;

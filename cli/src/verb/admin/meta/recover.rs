@@ -2,11 +2,8 @@
 
 mod administrator;
 
-use crate::command::node_environment::with_node;
-use crate::command::{node_environment, runtime};
-use crate::machine::directory::{MachineArgs, MachineDirectory};
-use crate::machine::label::DiskLabel;
-use crate::machine::recovery_key::RecoveryKey;
+use crate::command::machine_options::MachineArgs;
+use crate::command::{build, runtime};
 use crate::verb::node::run::load_settings;
 use crate::view::output::note;
 use crate::view::table::count;
@@ -14,6 +11,11 @@ use administrator::{Administrator, AdministratorArgs};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{NodeName, Role};
+use dfs_machine::directory::MachineDirectory;
+use dfs_machine::label::DiskLabel;
+use dfs_machine::node::environment;
+use dfs_machine::node::environment::with_node;
+use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
 use dfs_transport::world::World;
@@ -87,7 +89,7 @@ impl RecoverArgs {
                 true => None,
                 false => self.administrator.choose(&world, &settings, machine.as_ref(), root.as_ref())?,
             };
-            let environment = node_environment::open_without_metrics(&settings)?;
+            let environment = environment::open_without_metrics(&settings, build::current())?;
             let scope = environment.world.scope.clone();
             let cluster = machine.as_ref().map(MachineDirectory::read).transpose()?.map(|file| file.cluster);
             let recovered = dfs_nodes::recover(
@@ -182,7 +184,7 @@ async fn set_issuer(
 ) -> Result<(), Failure> {
     let key =
         admin.key.ok_or_else(|| Failure::new(FailureKind::Usage, "the key of the administrator is of another kind"))?;
-    with_node(settings, async |node| {
+    with_node(settings, build::current(), async |node| {
         let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
         Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
     })

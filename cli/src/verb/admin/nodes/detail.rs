@@ -25,7 +25,7 @@ enum Known {
 impl Detail {
     /// Requests the details of a node from the metadata leader and from the node itself.
     pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<Detail, Failure> {
-        let unknown = || super::no_such_node(name);
+        let unknown = || dfs_client::failure::no_such_node(name);
         if name.role == Role::Gateway {
             return Err(unknown().hint("the cluster does not track its gateways; see `dfs-cli cluster status`"));
         }

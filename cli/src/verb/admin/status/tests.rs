@@ -1,6 +1,6 @@
 use super::figures::screen;
 use super::*;
-use crate::command::command_line::CommandLine;
+use crate::verb::command_line::CommandLine;
 use crate::view::json::tests::value;
 use clap::Parser;
 use dfs_client::diagnosis::Verdict;

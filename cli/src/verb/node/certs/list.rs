@@ -2,8 +2,7 @@
 
 use super::{own_authority, owner, state};
 use crate::command::connect::{ClusterArgs, ClusterChoice};
-use crate::local::certificate::CertificateDirectory;
-use crate::view::output::{note, print, print_lines};
+use crate::view::output::{NOTES, note, print, print_lines};
 use crate::view::table::Table;
 use clap::Args;
 use dfs_client::Client;
@@ -11,6 +10,7 @@ use dfs_client::failure::Failure;
 use dfs_client::report::CredentialReport;
 use dfs_client::report::moment::utc;
 use dfs_core::wire::metadata::CredentialInfo;
+use dfs_lab::certificate::CertificateDirectory;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 
@@ -89,7 +89,7 @@ pub(super) fn credential_table<'c>(credentials: impl IntoIterator<Item = &'c Cre
 
 fn list_directory(world: &World, dir: &Path) -> Result<(), Failure> {
     let (mut table, now) = (Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]), world.wall_clock.now());
-    for certificate in &CertificateDirectory::new(dir).list()? {
+    for certificate in &CertificateDirectory::new(dir, NOTES).list()? {
         table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
     }
     print(table)

@@ -1,22 +1,22 @@
 //! `certs renew`, `certs rotate` and `certs admin`: what needs the key of an authority.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::machine_options::MachineArgs;
 use crate::command::own_client_file::OwnFileArgs;
 use crate::command::{own_client_file, runtime};
-use crate::local::certificate::CertificateDirectory;
-use crate::machine::directory::MachineArgs;
-use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::access::principal_name;
-use crate::view::node_list::names;
-use crate::view::output::{note, print};
+use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
+use dfs_client::report::words::names;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Maker;
+use dfs_lab::certificate::CertificateDirectory;
+use dfs_machine::recovery_key::RecoveryKey;
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
@@ -107,7 +107,8 @@ impl RenewArgs {
         }
         let has_authority = self.cluster.choice.cluster.is_none() && Path::new(AUTHORITY_DEFAULT).exists();
         if self.dir.is_some() || self.days.is_some() || has_authority {
-            let directory = CertificateDirectory::new(self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)));
+            let directory =
+                CertificateDirectory::new(self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)), NOTES);
             let paths = runtime::run(async |world| directory.renew(&world, self.days.unwrap_or(365)))?;
             return print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>());
         }
@@ -186,7 +187,7 @@ impl AdminArgs {
                 && earlier.expires() <= world.wall_clock.now()
         });
         if path.symlink_metadata().is_ok() && !is_obsolete {
-            return Err(own_client_file::exists(&path));
+            return Err(dfs_machine::client_file::exists(&path));
         }
         let key = OwnKey::generate(world);
         let client = root.admin(world, &self.name, key, self.metadata.clone())?;
@@ -199,11 +200,17 @@ impl AdminArgs {
         if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
             // The renewal lists the key, also while other requests wait after a recovery. `close` tries it again.
             drop(client.joining().renew().await);
-            own_client_file::record_host(&client, &MachineArgs::default(), cluster.id).await;
+            dfs_machine::client_file::record_host(
+                &client,
+                &MachineArgs::default().path(),
+                cluster.id,
+                crate::view::output::NOTES,
+            )
+            .await;
         }
         client.close().await;
         let cluster = leadership?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
-        own_client_file::write(&path, cluster, self.metadata, client.joining().credentials(), key)?;
+        dfs_machine::client_file::write(&path, cluster, self.metadata, client.joining().credentials(), key)?;
         own_client_file::report(&path, client.joining().credentials());
         Ok(())
     }

@@ -4,15 +4,15 @@ use super::{own_authority, owner};
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
 use crate::command::descent::DescentArgs;
-use crate::local::certificate;
-use crate::local::certificate::CertificateDirectory;
-use crate::view::output::{note, print};
+use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::descent::Ancestor;
 use dfs_core::id::KeyId;
 use dfs_core::wire::metadata::Revoked;
+use dfs_lab::certificate;
+use dfs_lab::certificate::CertificateDirectory;
 use dfs_transport::authority::CertificateSummary;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
@@ -122,6 +122,6 @@ impl RevokedArgs {
 
 /// Returns the certificates in the directory of the cluster's authority, if that is on this machine.
 fn known_certificates(cluster: &ClusterArgs) -> Vec<CertificateSummary> {
-    let directory = own_authority(&cluster.choice).map(|path| CertificateDirectory::new(&path));
+    let directory = own_authority(&cluster.choice).map(|path| CertificateDirectory::new(&path, NOTES));
     directory.and_then(|directory| directory.list().ok()).unwrap_or_default()
 }

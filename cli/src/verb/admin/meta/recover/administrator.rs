@@ -3,10 +3,7 @@
 //! With the recovery key it is a new one by default: a client file on this machine may have been revoked after the backup.
 
 use crate::command::connect::ClusterChoice;
-use crate::command::own_client_file;
 use crate::command::own_client_file::OwnFileArgs;
-use crate::machine::directory::MachineDirectory;
-use crate::machine::recovery_key::RecoveryKey;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::ClientError;
@@ -14,6 +11,8 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 use dfs_core::wire::metadata::{KeyHolder, RecoveryAdmin};
+use dfs_machine::directory::MachineDirectory;
+use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::identity::{Identity, IdentityPart};
 use dfs_transport::key::OwnKey;
@@ -77,7 +76,7 @@ impl AdministratorArgs {
         let prepared = OwnFileArgs { client_file }.prepare();
         let path = prepared.map_err(|failure| failure.hint("choose another file with --client-file"))?;
         if path.symlink_metadata().is_ok() {
-            return Err(own_client_file::exists(&path));
+            return Err(dfs_machine::client_file::exists(&path));
         }
         let chain = root.certify(world, &KeyHolder { role: Role::Admin, name: name.clone(), host: None }, key)?;
         let identity = Identity::from_parts(&root.root(), chain, key).map_err(ClientError::from)?;
@@ -105,7 +104,9 @@ impl Administrator {
     pub fn save(&self, machine: Option<&MachineDirectory>) -> Result<(), Failure> {
         if let (Some(identity), Some(key), Some(directory)) = (&self.new, self.key, machine) {
             let file = directory.read()?;
-            as_caller(machine, || own_client_file::write(&self.path, file.cluster, file.metadata, identity, key))?;
+            as_caller(machine, || {
+                dfs_machine::client_file::write(&self.path, file.cluster, file.metadata, identity, key)
+            })?;
             note(format_args!("wrote the client file of a new administrator to {}", self.path.display()));
         }
         note(format_args!(

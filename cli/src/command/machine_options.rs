@@ -1,0 +1,96 @@
+//! The options of the commands that work on this machine.
+
+use crate::command::build;
+use crate::view::output::NOTES;
+use clap::Args;
+use dfs_client::failure::Failure;
+use dfs_core::unit::ByteCount;
+use dfs_machine::Program;
+use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory};
+use dfs_machine::enrolment::{HostOptions, Waivers, domain_name};
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+/// The option with which commands select the directory of the machine.
+#[derive(Args, Clone, Debug, Default)]
+pub struct MachineArgs {
+    /// Directory with the settings and keys of this machine [default: $DFS_MACHINE, or /var/lib/dfs]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+impl MachineArgs {
+    pub fn path(&self) -> PathBuf {
+        let variable = || std::env::var_os("DFS_MACHINE").filter(|value| !value.is_empty()).map(PathBuf::from);
+        let path = self.dir.clone().or_else(variable).unwrap_or_else(|| DEFAULT.into());
+        std::path::absolute(&path).unwrap_or(path)
+    }
+
+    /// Returns true if the machine has joined a cluster, as far as this user can see.
+    pub fn has_joined(&self) -> bool {
+        self.path().join(FILE).exists()
+    }
+
+    /// See [`MachineDirectory::open`].
+    pub fn open(&self) -> Result<MachineDirectory, Failure> {
+        MachineDirectory::open(self.path(), Program { build: build::current(), notes: NOTES })
+    }
+
+    /// See [`MachineDirectory::create`].
+    pub fn create(&self) -> Result<MachineDirectory, Failure> {
+        MachineDirectory::create(self.path(), Program { build: build::current(), notes: NOTES })
+    }
+}
+
+/// The options that describe a machine when it first joins.
+#[derive(Args, Clone, Debug)]
+pub struct HostArgs {
+    /// Address at which others reach this machine [default: that of its route to the cluster]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// UDP port for a metadata node; each disk gets one of the next [default: 7001]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..65_000))]
+    port: Option<u16>,
+    /// Name of this machine in the cluster [default: its host name]
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    name: Option<String>,
+    /// Zone of this machine, such as a room or a site; copies are spread over zones first
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    zone: Option<String>,
+    /// Rack of this machine in its zone
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    rack: Option<String>,
+    /// Space to keep free on each disk [default: 1GiB or 5 %, whichever is more]
+    #[arg(long, value_name = "SIZE")]
+    reserve_bytes: Option<ByteCount>,
+}
+
+impl From<HostArgs> for HostOptions {
+    fn from(HostArgs { address, port, name, zone, rack, reserve_bytes }: HostArgs) -> HostOptions {
+        HostOptions { address, port, name, zone, rack, reserve_bytes }
+    }
+}
+
+/// The option of all commands that take a new disk.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct DiskArgs {
+    /// Accept several directories on one disk, for a trial
+    #[arg(long)]
+    pub same_disk: bool,
+}
+
+/// The options that skip checks of the nodes that a machine adds to a running cluster.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    pub disks: DiskArgs,
+    /// Continue although the metadata leader cannot reach the new ports
+    #[arg(long)]
+    no_port_check: bool,
+}
+
+impl From<CheckArgs> for Waivers {
+    fn from(arguments: CheckArgs) -> Waivers {
+        Waivers { same_disk: arguments.disks.same_disk, closed_ports: arguments.no_port_check }
+    }
+}

@@ -1,0 +1,57 @@
+//! The list of commands in `dfs-cli --help`, in groups. Clap itself can only print one list.
+
+use clap::Command;
+
+/// The groups with their commands, in the order in which they are shown.
+const GROUPS: [(&str, &[&str]); 9] = [
+    ("Transfer files", &["upload", "download", "sync", "copy", "cat", "append", "mount", "umount"]),
+    ("Manage files", &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "purge", "replication"]),
+    ("Manage space", &["du", "quota", "abort"]),
+    ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
+    ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
+    (
+        "Maintain the cluster",
+        &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"],
+    ),
+    ("Set up a cluster", &["init", "invite", "join", "serve", "disks", "leave", "doctor", "certs", "node"]),
+    ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
+    ("Shell and manual", &["completions", "man"]),
+];
+
+/// Makes the help of the program show its commands in groups.
+pub fn grouped(program: Command) -> Command {
+    let (header, literal) = (*program.get_styles().get_header(), *program.get_styles().get_literal());
+    let names =
+        |verb: &Command| Vec::from_iter([verb.get_name()].into_iter().chain(verb.get_visible_aliases())).join(", ");
+    let width = program.get_subcommands().map(|verb| names(verb).len()).max().unwrap_or(0);
+    let groups = GROUPS.map(|(title, verbs)| {
+        let lines = verbs.iter().filter_map(|name| program.find_subcommand(name)).map(|verb| {
+            let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
+            format!("\n  {literal}{:<width$}{literal:#}  {about}", names(verb))
+        });
+        format!("{header}{title}:{header:#}{}", lines.collect::<String>())
+    });
+    let options = format!("{header}Options:{header:#}\n{{options}}");
+    program
+        .before_help(groups.join("\n\n"))
+        .help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{options}{{after-help}}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verb::command_line::CommandLine;
+    use clap::CommandFactory;
+
+    #[test]
+    fn every_command_is_in_one_group_and_fits_a_line() {
+        let help = grouped(CommandLine::command()).term_width(200).render_help().to_string();
+        for verb in CommandLine::command().get_subcommands().filter(|verb| !verb.is_hide_set()) {
+            let name = verb.get_name();
+            let groups = GROUPS.iter().filter(|(_, verbs)| verbs.contains(&name)).count();
+            assert_eq!(groups, 1, "{name} must be in one of the GROUPS");
+            let line = help.lines().find(|line| line.split([' ', ',']).nth(2) == Some(name) && line.starts_with("  "));
+            assert!(line.is_some_and(|line| line.len() <= 80), "{name}: {line:?}");
+        }
+    }
+}

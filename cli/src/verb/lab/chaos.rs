@@ -1,0 +1,70 @@
+//! `chaos`: injects faults into a local cluster beside a workload, and measures how the cluster recovers.
+
+use super::cluster::DirectoryArgs;
+use crate::command::runtime::run;
+use crate::view::output::show;
+use crate::view::table::lay_out;
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::parse_span;
+use dfs_core::id::NodeName;
+use dfs_lab::chaos::{Chaos, Fault};
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli chaos kill storage-2
+  dfs-cli chaos partition metadata-1 --for 20s
+  dfs-cli chaos kill gateway-1
+  dfs-cli chaos tour --for 10m --seed 7
+
+Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take the last copy of a chunk or a majority. Exits with code 7 if acknowledged data was lost. A gateway can be killed, paused and restarted; the workload does not use it, so run your S3 clients meanwhile.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ChaosArgs {
+    /// What to do
+    #[arg(value_parser = faults())]
+    fault: Fault,
+    /// The node, such as storage-2; none for a tour
+    node: Option<NodeName>,
+    /// How long the fault or the tour lasts [default: until the cluster has reacted; 10m for a tour]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_span)]
+    time: Option<Duration>,
+    /// Determines the faults and the operations, but not their timing [default: random]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+fn faults() -> impl TypedValueParser<Value = Fault> {
+    let help = |fault| match fault {
+        Fault::Kill => "Kill the process",
+        Fault::Pause => "Suspend the process",
+        Fault::Restart => "Stop the node in order, and start it again",
+        Fault::Corrupt => "Flip a bit in a new chunk on the disk of a storage node",
+        Fault::Fill => "Let the disk of a storage node be full",
+        Fault::Wipe => "Start the node again with an empty disk",
+        Fault::SlowDisk => "Delay each read and fsync by 400 ms",
+        Fault::Partition => "Drop all packets from and to the node",
+        Fault::Tour => "All of these, one after the other, sometimes two at once; each step also kills a gateway",
+    };
+    PossibleValuesParser::new(Fault::ALL.map(|(fault, name)| PossibleValue::new(name).help(help(fault)))).try_map(
+        |given| Fault::ALL.iter().find(|(_, name)| *name == given).map(|(fault, _)| *fault).ok_or("no such fault"),
+    )
+}
+
+impl ChaosArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let chaos = Chaos { fault: self.fault, node: self.node, time: self.time, seed: self.seed };
+        chaos.check()?;
+        let (verdict, outcome) = run(async |world| chaos.inject(&world, &self.directory.launcher(&world)?).await)?;
+        show(self.json, || verdict.json(), || verdict.text(lay_out))?;
+        verdict.check().and(outcome).and(verdict.totals.unchecked.map_or(Ok(()), Err))
+    }
+}

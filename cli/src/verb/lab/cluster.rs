@@ -1,0 +1,363 @@
+//! `cluster`: runs a local cluster of real processes, and names clusters.
+
+pub mod env;
+pub mod name;
+mod up;
+
+use crate::command::cluster_name::{ClusterName, ClusterNames};
+use crate::command::confirmation::confirmed;
+use crate::command::connect::{ClusterArgs, ClusterChoice};
+use crate::command::runtime::{run, run_interruptible};
+use crate::local::base_directory::BaseDirectory;
+use crate::view::output::{NOTES, note, print, show};
+use crate::view::table::{Table, count};
+use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::id::NodeName;
+use dfs_lab::launcher::{Launcher, Layout, LocalNode, RequestedShape};
+use dfs_transport::world::World;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli cluster up                   3 metadata nodes, 3 storage nodes and an S3 gateway
+  dfs-cli cluster up -m 1 -s 2 -d      a small cluster in the background
+  dfs-cli cluster kill storage-2       simulate a crash
+  dfs-cli cluster down --purge         stop the cluster and delete its data
+  dfs-cli cluster add prod prod.toml   name any cluster, for --cluster prod
+
+Without --cluster and DFS_CLUSTER, the cluster is in $XDG_STATE_HOME/dfs/cluster or ~/.local/state/dfs/cluster.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ClusterVerbArgs {
+    #[command(subcommand)]
+    verb: ClusterVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterVerb {
+    /// Start a local cluster, or the stopped nodes of an existing one
+    #[command(
+        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 --cluster small -d\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who may create buckets; the output has its access key."
+    )]
+    Up {
+        #[command(flatten)]
+        shape: ShapeArgs,
+        /// Leave the cluster running in the background
+        #[arg(short, long)]
+        detach: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Show the processes of the cluster
+    #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json | jq '.nodes[].pid'")]
+    Status {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Print the variables with which S3 clients use the cluster
+    #[command(after_help = "Example:\n  eval \"$(dfs-cli cluster env)\" && aws s3 mb s3://images")]
+    Env {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Show the last lines of the nodes' logs
+    #[command(after_help = "Examples:\n  dfs-cli cluster logs\n  dfs-cli cluster logs metadata-1 --lines 200")]
+    Logs {
+        /// Node whose log to show, such as metadata-1 [default: all]
+        node: Option<NodeName>,
+        /// Number of lines per node
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        lines: usize,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Kill a node with SIGKILL, to simulate a crash
+    #[command(after_help = "Example:\n  dfs-cli cluster kill storage-2")]
+    Kill(NodeArgs),
+    /// Shut a node down with SIGTERM
+    #[command(after_help = "Example:\n  dfs-cli cluster stop metadata-1")]
+    Stop(NodeArgs),
+    /// Restart a node, or start it if it is not running
+    #[command(after_help = "Example:\n  dfs-cli cluster restart storage-2")]
+    Restart(NodeArgs),
+    /// Stop the cluster
+    #[command(after_help = "Examples:\n  dfs-cli cluster down\n  dfs-cli cluster down --purge --cluster small")]
+    Down {
+        /// Also delete the cluster directory with all data
+        #[arg(long)]
+        purge: bool,
+        /// With --purge: do not ask for confirmation on a terminal
+        #[arg(short, long, requires = "purge")]
+        yes: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Give a name to a cluster, local or not
+    #[command(
+        after_help = "Example:\n  dfs-cli cluster add prod /etc/dfs/client.toml\n  dfs-cli ls --cluster prod\n\nNames are links in $XDG_CONFIG_HOME/dfs/clusters or ~/.config/dfs/clusters."
+    )]
+    Add {
+        /// The new name
+        name: ClusterName,
+        /// Cluster directory or cluster file
+        path: PathBuf,
+    },
+    /// List the names of clusters
+    #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli cluster list")]
+    List {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+    },
+    /// Remove the name of a cluster; the cluster stays as it is
+    #[command(after_help = "Example:\n  dfs-cli cluster forget prod")]
+    Forget {
+        /// The name to remove
+        name: ClusterName,
+    },
+}
+
+#[derive(Args, Debug)]
+struct NodeArgs {
+    /// Name of the node, such as metadata-1, storage-2 or gateway-1
+    node: NodeName,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+/// Selects a local cluster.
+#[derive(Args, Debug)]
+pub struct DirectoryArgs {
+    #[command(flatten)]
+    choice: ClusterChoice,
+    /// Directory of the cluster; like --cluster, but never taken for a name
+    #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
+    dir: Option<PathBuf>,
+}
+
+impl DirectoryArgs {
+    /// Selects the cluster that a client with these options uses.
+    pub fn of(cluster: &ClusterArgs) -> DirectoryArgs {
+        DirectoryArgs { choice: cluster.choice.clone(), dir: None }
+    }
+
+    pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
+        let path = self.dir.clone().map_or_else(|| self.choice.local_path(), Ok)?;
+        if !path.is_file() {
+            return Launcher::new(world, &path, false, NOTES);
+        }
+        let path = std::path::absolute(&path).map_err(|cause| Failure::local_file("find", &path, &cause))?;
+        let layout = Layout::of(path.parent().unwrap_or(&path))?;
+        // Another cluster file may be in the same directory as a local cluster, and describe another cluster.
+        if layout.client() == path && layout.record().exists() {
+            return Launcher::new(world, layout.root(), false, NOTES);
+        }
+        Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
+            .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
+    }
+
+    /// Returns true if the command line itself selects the cluster.
+    pub fn has_option(&self) -> bool {
+        self.dir.is_some() || self.choice.cluster.is_some()
+    }
+
+    /// Returns the name by which the cluster is selected, if any.
+    fn name(&self) -> Option<ClusterName> {
+        self.choice.name().filter(|_| self.dir.is_none())
+    }
+
+    /// If no cluster has the selected name yet, gives it to a directory for a new one.
+    fn reserve_name(&self) -> Result<(), Failure> {
+        let Some(name) = self.name().filter(|name| name.path().is_err()) else { return Ok(()) };
+        ClusterNames::of_user()?.add(&name, &directory_for(&name)?)
+    }
+
+    /// Undoes [`reserve_name`](Self::reserve_name) if the directory was never created, or is deleted.
+    fn release_name(&self) -> Result<(), Failure> {
+        let is_unused =
+            |name: &ClusterName| name.path().is_ok_and(|path| !path.exists() && Ok(path) == directory_for(name));
+        self.name().filter(is_unused).map_or(Ok(()), |name| ClusterNames::of_user()?.forget(&name).map(drop))
+    }
+}
+
+/// Returns the directory of a local cluster that is created by its name.
+fn directory_for(name: &ClusterName) -> Result<PathBuf, Failure> {
+    Ok(BaseDirectory::State.path()?.join("clusters").join(name.to_string()))
+}
+
+impl ClusterVerbArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            // `up` handles Ctrl-C itself.
+            ClusterVerb::Up { shape, detach, directory } => run(async |world| {
+                directory.reserve_name()?;
+                let outcome = up::up(&directory.launcher(&world)?, directory.name(), shape.into(), detach).await;
+                outcome.and(directory.release_name())
+            }),
+            verb => run_interruptible(async |world| verb.run(&world).await),
+        }
+    }
+}
+
+impl ClusterVerb {
+    async fn run(self, world: &World) -> Result<(), Failure> {
+        match self {
+            ClusterVerb::Up { .. } => {}
+            ClusterVerb::Add { name, path } => return name::add(&name, &path),
+            ClusterVerb::List { json } => return name::list(json),
+            ClusterVerb::Forget { name } => return name::forget(&name),
+            ClusterVerb::Status { json, directory } => {
+                let launcher = directory.launcher(world)?;
+                let (nodes, root) = (launcher.nodes()?, launcher.layout().root().display());
+                return show(json, || status_json(&root.to_string(), &nodes), || format!("{root}\n{}", table(&nodes)));
+            }
+            ClusterVerb::Env { json, directory } => return env::print(&directory.launcher(world)?.s3()?, json),
+            ClusterVerb::Logs { node, lines, directory } => return logs(&directory.launcher(world)?, node, lines),
+            ClusterVerb::Kill(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.kill(node).await?;
+                note(format_args!("killed {node}"));
+            }
+            ClusterVerb::Stop(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.stop(node).await?;
+                note(format_args!("stopped {node}"));
+            }
+            ClusterVerb::Restart(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.restart(node).await?;
+                note(format_args!("{node} is ready"));
+            }
+            ClusterVerb::Down { purge, yes, directory } => {
+                let launcher = directory.launcher(world)?;
+                let (root, has_data) = (launcher.layout().root().display(), launcher.layout().record().exists());
+                let asks = purge && has_data && !yes && std::io::stdin().is_terminal();
+                if asks && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await?
+                {
+                    return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
+                }
+                let stopped = if purge { launcher.purge().await? } else { launcher.down().await? };
+                let nodes = count(stopped.len() as u64, "node", "nodes");
+                note(format_args!("stopped {nodes}; {}", what_is_left(launcher.layout().root(), purge)));
+                directory.release_name()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn what_is_left(root: &Path, purge: bool) -> String {
+    let directory = root.display();
+    match (purge, root.exists()) {
+        (false, _) => format!("the data stays in {directory}"),
+        (true, false) => format!("deleted {directory}"),
+        (true, true) => format!("deleted the data; {directory} contains other files"),
+    }
+}
+
+fn table(nodes: &[LocalNode]) -> Table<4> {
+    let mut table = Table::new(["NODE", "STATE", ">PID", "ADDRESS"]);
+    for node in nodes {
+        let state = if node.pid.is_some() { "running" } else { "stopped" };
+        let pid = node.pid.map_or("-".to_owned(), |pid| pid.to_string());
+        table.row([&node.name, &state, &pid, &format_args!("127.0.0.1:{}", node.port)]);
+    }
+    table
+}
+
+/// The output of `cluster status`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LocalClusterReport {
+    /// The cluster directory.
+    directory: String,
+    /// The nodes of the local cluster.
+    nodes: Vec<LocalNodeReport>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct LocalNodeReport {
+    /// The name, such as `metadata-1`.
+    name: String,
+    /// Where the node listens: a TCP address for a gateway, else a UDP address.
+    address: String,
+    /// The id of its process; null if the node is not running.
+    pid: Option<i32>,
+    /// The path of its log file.
+    log: String,
+}
+
+fn status_json(directory: &str, nodes: &[LocalNode]) -> LocalClusterReport {
+    let node = |node: &LocalNode| LocalNodeReport {
+        name: node.name.to_string(),
+        address: format!("127.0.0.1:{}", node.port),
+        pid: node.pid,
+        log: node.log.display().to_string(),
+    };
+    LocalClusterReport { directory: directory.to_owned(), nodes: nodes.iter().map(node).collect() }
+}
+
+fn logs(launcher: &Launcher, node: Option<NodeName>, lines: usize) -> Result<(), Failure> {
+    let names = match node {
+        Some(name) => vec![name],
+        None => launcher.nodes()?.into_iter().map(|node| node.name).collect(),
+    };
+    for name in names {
+        let lines = launcher.log_tail(name, lines)?.join("\n");
+        let heading = if node.is_none() { format!("==> {name} <==\n") } else { String::new() };
+        print(format_args!("{heading}{lines}\n"))?;
+    }
+    Ok(())
+}
+
+/// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
+#[derive(Args, Clone, Copy, Debug, Default)]
+struct ShapeArgs {
+    /// Number of metadata nodes: 1, 3, 5 or 7 [default: 3]
+    #[arg(short, long, value_name = "N")]
+    metadata: Option<u16>,
+    /// Number of storage nodes [default: 3]
+    #[arg(short, long, value_name = "N")]
+    storage: Option<u16>,
+    /// Number of S3 gateways; a cluster can get more later [default: 1]
+    #[arg(short, long, value_name = "N")]
+    gateways: Option<u16>,
+}
+
+impl From<ShapeArgs> for RequestedShape {
+    fn from(ShapeArgs { metadata, storage, gateways }: ShapeArgs) -> RequestedShape {
+        RequestedShape { metadata, storage, gateways }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::value;
+
+    #[test]
+    fn a_directory_that_stays_is_not_said_to_be_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let (stays, gone) = (directory.path(), directory.path().join("gone"));
+        assert!(what_is_left(stays, false).starts_with("the data stays in"));
+        assert!(what_is_left(&gone, true).starts_with("deleted /"));
+        assert!(what_is_left(stays, true).ends_with("contains other files"));
+    }
+
+    #[test]
+    fn a_node_that_does_not_run_has_no_pid() {
+        let log = PathBuf::from("/c/nodes/storage-2/log");
+        let node = LocalNode { name: "storage-2".parse().unwrap(), port: 20_001, pid: None, log };
+        let shown = table(std::slice::from_ref(&node)).to_string();
+        assert_eq!(shown.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
+        let json = value(&status_json("/c", &[node]));
+        assert!(json["nodes"][0]["pid"].is_null(), "{json}");
+    }
+}

@@ -1,0 +1,37 @@
+//! `cluster env`: what S3 clients need to use a local cluster.
+
+use crate::view::output::show;
+use dfs_client::failure::Failure;
+use dfs_lab::launcher::{DEV_USER, LocalS3};
+use dfs_lab::s3::REGION;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The output of `cluster env`.
+#[derive(Serialize, JsonSchema)]
+pub struct LocalS3Report {
+    /// The URL of the first gateway that is running, or else of the first one.
+    endpoint: String,
+    /// The URLs of all gateways.
+    endpoints: Vec<String>,
+    /// The region for which requests are signed.
+    region: &'static str,
+    /// The user to whom the access key belongs.
+    user: &'static str,
+    /// The id of the access key.
+    access_key_id: String,
+    /// The secret of the access key.
+    secret_access_key: String,
+}
+
+pub fn print(s3: &LocalS3, as_json: bool) -> Result<(), Failure> {
+    let report = || LocalS3Report {
+        endpoint: s3.endpoint().to_string(),
+        endpoints: s3.endpoints.iter().map(ToString::to_string).collect(),
+        region: REGION,
+        user: DEV_USER,
+        access_key_id: s3.credentials.id.to_string(),
+        secret_access_key: s3.credentials.secret.reveal().to_owned(),
+    };
+    show(as_json, report, || s3.credentials.exports(&s3.endpoint().to_string()))
+}

@@ -1,0 +1,117 @@
+//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that end or start.
+
+use super::env;
+use crate::command::cluster_name::ClusterName;
+use crate::command::connect::ClusterChoice;
+use crate::view::output::{failure_text, note};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::id::NodeName;
+use dfs_lab::launcher::{Launcher, ReadyCluster, RequestedShape};
+use dfs_machine::interrupt::Interrupt;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Interval between checks which nodes are running.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+pub async fn up(
+    launcher: &Launcher,
+    name: Option<ClusterName>,
+    requested: RequestedShape,
+    detach: bool,
+) -> Result<(), Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let root = launcher.layout().root();
+    note(format_args!("starting the cluster in {}", root.display()));
+    let outcome = tokio::select! {
+        outcome = launcher.up(requested) => outcome,
+        () = interrupt.received() => Err(Failure::interrupted()),
+    };
+    let ReadyCluster { shape, started, missing } = match outcome {
+        Ok(ready) => ready,
+        Err(failure) => {
+            launcher.stop_started().await?;
+            return Err(failure);
+        }
+    };
+    let is_current = ClusterChoice::default().path().is_ok_and(|path| path == root);
+    let selector = name.map_or_else(|| root.display().to_string(), |name| name.to_string());
+    let flag = if is_current { String::new() } else { format!(" --cluster {selector}") };
+    for reason in missing.values() {
+        note(&reason.message);
+    }
+    let outcome = check_complete(missing.keys(), &flag);
+    match &outcome {
+        Ok(()) if started.is_empty() => note(format_args!("already running: {shape}")),
+        Ok(()) => note(format_args!("ready: {shape}")),
+        Err(_) if detach => {}
+        Err(failure) => note(failure_text(failure).trim_end()),
+    }
+    if !is_current {
+        note(format_args!("to use it: export DFS_CLUSTER={selector}"));
+    }
+    if shape.gateways() > 0 {
+        note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
+        // The cluster runs, so this command must go on to watch it.
+        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
+            note(failure_text(&failure).trim_end());
+        }
+    }
+    note("to see it in a browser: dfs-cli dashboard");
+    if detach {
+        note(format_args!("to stop it: dfs-cli cluster down{flag}"));
+        return outcome;
+    }
+    note("press Ctrl-C to stop it; its data stays");
+    tokio::select! {
+        ended = watch(launcher) => return ended,
+        () = interrupt.received() => note("stopping the cluster; press Ctrl-C again to kill it"),
+    }
+    tokio::select! {
+        stopped = launcher.down() => stopped.map(drop),
+        () = interrupt.received() => launcher.kill_all().await,
+    }
+}
+
+/// Fails if nodes are missing, and advises a command that starts them. `flag` is added to that command to select the
+/// cluster.
+fn check_complete<'a>(missing: impl Iterator<Item = &'a NodeName>, flag: &str) -> Result<(), Failure> {
+    let names: Vec<String> = missing.map(ToString::to_string).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let message = format!("the cluster works, but {} did not start", names.join(", "));
+    let hint = format!("remove the cause above, then run `dfs-cli cluster restart NODE{flag}`");
+    Err(Failure::new(FailureKind::Incomplete, message).hint(hint))
+}
+
+/// Reports every node that ends or starts again. Returns when no node is running.
+async fn watch(launcher: &Launcher) -> Result<(), Failure> {
+    let mut running = launcher.running_nodes()?;
+    loop {
+        sleep(WATCH_INTERVAL).await;
+        let Ok(now) = launcher.running_nodes() else {
+            note("the cluster was removed");
+            return Ok(());
+        };
+        let mut has_failed = false;
+        for name in running.difference(&now) {
+            match launcher.failure_of(*name) {
+                Some(message) => note(format_args!("{name} has crashed; last log message: {message}")),
+                None => note(format_args!("{name} was stopped")),
+            }
+            has_failed |= launcher.failure_of(*name).is_some();
+        }
+        for name in now.difference(&running) {
+            note(format_args!("{name} is running again"));
+        }
+        if now.is_empty() && has_failed {
+            return Err(Failure::new(FailureKind::Other, "no node is running").hint("`dfs-cli cluster logs` shows why"));
+        }
+        if now.is_empty() && !running.is_empty() {
+            note("the cluster was stopped");
+            return Ok(());
+        }
+        running = now;
+    }
+}

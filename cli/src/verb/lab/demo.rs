@@ -1,0 +1,64 @@
+//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
+//! also through its S3 gateway.
+
+use crate::command::runtime::run_interruptible;
+use crate::verb::file::upload::{base_name, open};
+use crate::view::output::{NOTES, note, print};
+use crate::view::progress::ProgressDisplay;
+use crate::view::table::lay_out;
+use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{FileName, World};
+use dfs_lab::demo::{self, Journal};
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli demo
+  dfs-cli demo film.mkv --keep
+
+It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 GiB.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct DemoArgs {
+    /// File to upload and download [default: this program]
+    file: Option<PathBuf>,
+    /// Keep the cluster running after the demo
+    #[arg(long)]
+    keep: bool,
+}
+
+impl DemoArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_interruptible(async |world| self.demo(&world).await)
+    }
+
+    async fn demo(&self, world: &World) -> Result<(), Failure> {
+        let own = || std::env::current_exe().map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause));
+        let file = self.file.clone().map_or_else(own, Ok)?;
+        // An unusable file is reported before the cluster starts.
+        open(world, &file).await?;
+        let fallback = || FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error));
+        // The key of an object is text.
+        let is_text = |name: &FileName| name.to_string().as_bytes() == name.as_bytes();
+        let name = base_name(&file).ok().filter(is_text).map_or_else(fallback, Ok)?;
+
+        let mut journal = Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
+        let outcome = demo::run(world, (&file, &name), self.keep, &mut journal).await;
+        print(format_args!("\n{}", journal.table(lay_out)))?;
+        let kept = outcome?;
+        if cfg!(debug_assertions) {
+            note(format_args!("this build is not optimised; for real speeds: cargo run --release -- demo"));
+        }
+        if let Some(root) = kept.as_deref().map(Path::display) {
+            note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));
+            note("for S3 clients: eval \"$(dfs-cli cluster env)\"");
+            note("to see it in a browser: dfs-cli dashboard");
+            note(format_args!("to delete it: dfs-cli cluster down --purge --cluster {root}"));
+        } else {
+            note("to see a cluster in a browser: dfs-cli cluster up -d && dfs-cli dashboard");
+        }
+        Ok(())
+    }
+}

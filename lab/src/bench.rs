@@ -1,0 +1,166 @@
+//! Measures the speed and the resource usage of a running cluster.
+//!
+//! Each kind of operation is repeated for some seconds, with several operations at once. This is done in several rounds,
+//! after a first one that does not count. All test files are in a new directory of the cluster. They are deleted at the
+//! end, also after an interruption.
+
+pub mod compare;
+mod floor;
+pub mod json;
+mod report;
+
+use dfs_client::{Client, World};
+use dfs_machine::Notes;
+pub use report::Report;
+
+pub mod s3;
+mod usage;
+mod work;
+
+use dfs_client::failure::Failure;
+use dfs_core::unit::ByteCount;
+use dfs_machine::interrupt::Interrupt;
+use floor::{Parts, PartsBench};
+use report::TaskResult;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+use usage::Usage;
+use work::{Bench, Plan};
+
+/// A kind of work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Uploads of large files.
+    Upload,
+    /// Downloads of large files.
+    Download,
+    /// Writes and reads of 4 KiB.
+    Small,
+    /// Operations on names.
+    Metadata,
+}
+
+impl Kind {
+    /// All kinds, in the order in which they are measured.
+    pub const ALL: [Kind; 4] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata];
+}
+
+/// What to measure.
+#[derive(Clone, Debug)]
+pub struct Benchmark {
+    /// The kinds of work; all if it is empty.
+    pub kinds: Vec<Kind>,
+    /// Number of rounds, after one that does not count.
+    pub rounds: u16,
+    /// Duration of each measurement in a round.
+    pub duration: Duration,
+    /// Size of large files.
+    pub size: ByteCount,
+    /// Maximum total size of the large files, not counting replicas.
+    pub total: ByteCount,
+    /// Number of empty files that are created first.
+    pub files: u64,
+    /// Number of operations in parallel, if not the default of each kind.
+    pub parallel: Option<u16>,
+    /// If present, the parts of an operation are also measured alone, with the disk of this directory.
+    pub floor: Option<PathBuf>,
+}
+
+impl Benchmark {
+    /// Measures the cluster of the client that `connect` returns, and deletes the files.
+    pub async fn run(
+        &self,
+        world: &World,
+        connect: impl FnOnce() -> Result<Client, Failure>,
+        notes: Notes,
+    ) -> Result<Report, Failure> {
+        let plan = Plan::new(self.size, self.total, self.rounds + 1, self.duration, self.parallel)?;
+        let kinds = unique(&self.kinds);
+        let mut interrupt = Interrupt::listen()?;
+        let client = connect()?;
+        let bench = Bench::new(world, client.clone(), plan);
+        let floor = self.floor.as_deref();
+        let parts = floor.map(|directory| PartsBench::new(world, directory, self.duration)).transpose()?;
+        let measure = async {
+            if self.files > 0 {
+                notes.tell(format_args!("creating {} files", self.files));
+                bench.fill(self.files).await?;
+            }
+            measure(&bench, &kinds, self.rounds, parts, notes).await
+        };
+        let measured = tokio::select! {
+            measured = measure => measured,
+            () = interrupt.received() => Err(Failure::interrupted()),
+        };
+        let cleaned = tokio::select! {
+            cleaned = bench.clean_up() => cleaned,
+            () = interrupt.received() => Err(Failure::interrupted()),
+        };
+        if cleaned.is_err() {
+            notes.tell(format_args!("files below {} are left: delete them with `dfs-cli delete -r`", bench.prefix()));
+        }
+        client.close().await;
+        let report = measured?;
+        cleaned?;
+        Ok(report)
+    }
+}
+
+/// Returns the requested kinds of work without duplicates, or all kinds if none is requested.
+fn unique(requested: &[Kind]) -> Vec<Kind> {
+    let mut seen = BTreeSet::new();
+    let requested = if requested.is_empty() { &Kind::ALL } else { requested };
+    requested.iter().copied().filter(|kind| seen.insert(*kind)).collect()
+}
+
+async fn measure(
+    bench: &Bench,
+    kinds: &[Kind],
+    rounds: u16,
+    parts_bench: Option<PartsBench>,
+    notes: Notes,
+) -> Result<Report, Failure> {
+    let nodes = bench.client().admin().nodes().await?;
+    let mut report = Report::default();
+    let replication = bench.client().admin().settings().await?.replication;
+    let mut parts = Parts::new(replication.into());
+    for round in 0..=rounds {
+        match round {
+            0 => notes.tell("warming up"),
+            _ => notes.tell(format_args!("round {round} of {rounds}")),
+        }
+        bench.begin_round(round);
+        if let Some(parts_bench) = &parts_bench {
+            parts_bench.measure(&mut parts).await?;
+            if round == 0 {
+                parts.clear();
+            }
+        }
+        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind));
+        for (index, task) in tasks.enumerate() {
+            bench.prepare(*task).await?;
+            let before = Usage::now(bench.client(), &nodes).await;
+            let took = bench.measure(*task).await?;
+            let after = Usage::now(bench.client(), &nodes).await;
+            report.memory_peaks = after.memory_peaks();
+            let result = TaskResult::new(*task, took, after.since(&before));
+            match round {
+                0 => {}
+                1 => report.results.push(result),
+                _ => report.results[index].add(result),
+            }
+        }
+    }
+    if let Some(bytes) = bench.client().largest_datagram() {
+        notes.tell(format_args!("chunks travelled in datagrams of up to {bytes} bytes"));
+    }
+    if let Some(parts_bench) = parts_bench {
+        parts_bench.close().await;
+        report.parts = Some(parts);
+    }
+    Ok(report)
+}
+
+#[cfg(test)]
+mod tests;

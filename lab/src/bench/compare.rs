@@ -1,0 +1,203 @@
+//! `bench --compare`: the ratios between the results of two or more benchmarks.
+
+use super::report::median_and_spread;
+use crate::table::{LayOut, Table};
+use dfs_client::failure::{Failure, FailureKind};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use std::path::Path;
+
+/// The fields of the results that are compared. Those with one value per role are summed.
+const MEASURES: [&str; 7] = [
+    "/operations_per_second",
+    "/latency_ms/p50",
+    "/latency_ms/p99",
+    "/cpu_ms_per_operation",
+    "/sent_bytes_per_operation",
+    "/fsyncs_per_operation",
+    "/log_entries_per_operation",
+];
+
+/// The results of one or more runs of the same program.
+pub struct Runs(Vec<Value>);
+
+impl Runs {
+    /// Reads a file with the output of `bench --json`. The output of several runs can follow each other.
+    pub fn read(path: &Path) -> Result<Runs, Failure> {
+        let wrong = |cause: &dyn std::fmt::Display| {
+            let failure = Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
+            failure.hint("name two files that `dfs-cli bench --json` has written")
+        };
+        let text = std::fs::read_to_string(path).map_err(|cause| wrong(&cause))?;
+        Runs::parse(&text).map_err(|cause| wrong(&cause))
+    }
+
+    /// Like [`Runs::read`], for the text of the file.
+    pub fn parse(text: &str) -> Result<Runs, String> {
+        let runs: Vec<Value> = serde_json::Deserializer::from_str(text)
+            .into_iter()
+            .collect::<Result<_, _>>()
+            .map_err(|e| e.to_string())?;
+        let is_result = |run: &Value| run.pointer("/work/0/operations_per_second").is_some_and(Value::is_number);
+        if runs.is_empty() || !runs.iter().all(is_result) {
+            return Err("no results of a benchmark".to_owned());
+        }
+        Ok(Runs(runs))
+    }
+
+    fn works(&self) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter_map(|run| run["work"].as_array()).flatten()
+    }
+
+    /// Returns the names of all kinds of operations, in the order of the first run.
+    fn names(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for name in self.works().filter_map(|work| work["work"].as_str()) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        names
+    }
+
+    /// Returns the median of one value of an operation over all runs. `None` if a run does not have it.
+    fn median(&self, name: &str, pointer: &str) -> Option<f64> {
+        let values = self.works().filter(|work| work["work"] == name).map(|work| number(work.pointer(pointer)?));
+        let values: Vec<f64> = values.collect::<Option<_>>()?;
+        (!values.is_empty()).then(|| median_and_spread(&values).0)
+    }
+
+    /// Returns the median of the operations per second over all rounds of all runs, and how far the others are from it.
+    fn rate(&self, name: &str) -> (f64, f64) {
+        let rounds = |work: &Value| match work["rounds"].as_array() {
+            Some(rounds) => rounds.iter().filter_map(Value::as_f64).collect(),
+            None => Vec::from_iter(work["operations_per_second"].as_f64()),
+        };
+        median_and_spread(&self.works().filter(|work| work["work"] == name).flat_map(rounds).collect::<Vec<_>>())
+    }
+}
+
+/// Returns a number, or the sum of an object's numbers.
+fn number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Object(roles) => roles.values().map(Value::as_f64).sum(),
+        other => other.as_f64(),
+    }
+}
+
+/// The ratios of all operations that both sides have measured.
+pub struct Comparison {
+    rows: Vec<Row>,
+}
+
+struct Row {
+    name: String,
+    /// Operations per second and their spread, before and after.
+    rates: [(f64, f64); 2],
+    /// The second value divided by the first one, in the order of [`MEASURES`].
+    ratios: [Option<f64>; MEASURES.len()],
+}
+
+impl Comparison {
+    /// Compares the operations that both have. Fails if there is none.
+    pub fn new(first: &Runs, second: &Runs) -> Result<Comparison, Failure> {
+        let others = second.names();
+        let row = |name: &str| Row {
+            name: name.to_owned(),
+            rates: [first.rate(name), second.rate(name)],
+            ratios: MEASURES.map(|pointer| {
+                let (before, after) = match pointer {
+                    "/operations_per_second" => (first.rate(name).0, second.rate(name).0),
+                    _ => (first.median(name, pointer)?, second.median(name, pointer)?),
+                };
+                (before > 0.0).then_some(after / before)
+            }),
+        };
+        let rows: Vec<Row> = first.names().into_iter().filter(|name| others.contains(name)).map(row).collect();
+        if rows.is_empty() {
+            return Err(Failure::new(FailureKind::Usage, "the two results have no operation in common"));
+        }
+        Ok(Comparison { rows })
+    }
+
+    /// Formats it for people.
+    pub fn text(&self, lay_out: LayOut) -> String {
+        let mut table = Table::new(
+            lay_out,
+            [
+                "SECOND / FIRST",
+                ">FIRST OPS/S",
+                ">SECOND OPS/S",
+                ">OPS/S",
+                ">P50",
+                ">P99",
+                ">CPU",
+                ">SENT",
+                ">FSYNCS",
+                ">LOG ENTRIES",
+            ],
+        );
+        for Row { name, rates, ratios } in &self.rows {
+            let [first, second] = rates.map(|(rate, spread)| format!("{rate:.1} ±{:.0} %", spread * 100.0));
+            let ratio = |ratio: Option<f64>| ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+            let [rate, p50, p99, cpu, sent, syncs, entries] = ratios.map(ratio);
+            table.row([name, &first, &second, &rate, &p50, &p99, &cpu, &sent, &syncs, &entries]);
+        }
+        table.to_string()
+    }
+
+    /// Returns the form for programs.
+    pub fn json(&self) -> ComparisonReport {
+        let row = |row: &Row| {
+            let [rate, p50, p99, cpu, sent, syncs, entries] = row.ratios;
+            let ratios = Ratios {
+                operations_per_second: rate,
+                latency_ms_p50: p50,
+                latency_ms_p99: p99,
+                cpu_ms_per_operation: cpu,
+                sent_bytes_per_operation: sent,
+                fsyncs_per_operation: syncs,
+                log_entries_per_operation: entries,
+            };
+            ComparedWork { work: row.name.clone(), operations_per_second: row.rates.map(|(rate, _)| rate), ratios }
+        };
+        ComparisonReport { work: self.rows.iter().map(row).collect() }
+    }
+}
+
+/// The output of `bench --compare`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ComparisonReport {
+    /// The kinds of operations that both files have.
+    work: Vec<ComparedWork>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct ComparedWork {
+    /// The kind of operation, such as `upload`.
+    work: String,
+    /// The medians of the first and of the second file.
+    operations_per_second: [f64; 2],
+    /// The medians of the second file divided by those of the first. A ratio is null if one of them has no value, or if
+    /// the first is 0.
+    ratios: Ratios,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct Ratios {
+    /// The ratio of the operations per second.
+    operations_per_second: Option<f64>,
+    /// The ratio of the median durations.
+    latency_ms_p50: Option<f64>,
+    /// The ratio of the 99th percentiles of the durations.
+    latency_ms_p99: Option<f64>,
+    /// The ratio of the CPU time of all roles.
+    cpu_ms_per_operation: Option<f64>,
+    /// The ratio of the bytes that all roles have sent.
+    sent_bytes_per_operation: Option<f64>,
+    /// The ratio of the fsyncs of all roles.
+    fsyncs_per_operation: Option<f64>,
+    /// The ratio of the entries in the Raft log.
+    log_entries_per_operation: Option<f64>,
+}

@@ -1,0 +1,77 @@
+//! Measures the gateway of a local cluster.
+//!
+//! All objects are in a new bucket of the user `dev`. It is deleted at the end, also after an interruption.
+
+pub mod report;
+mod work;
+
+use super::work::{SIZE_MAX, delete_all};
+use crate::launcher::{DEV_USER, Launcher};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{ClientSettings, World};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket};
+use dfs_machine::interrupt::Interrupt;
+use std::time::Duration;
+use work::S3Bench;
+
+/// What to measure.
+#[derive(Debug)]
+pub struct S3Benchmark {
+    /// Size of the large object, at most 1GiB.
+    pub size: ByteCount,
+    /// Duration of each measurement that repeats a request.
+    pub duration: Duration,
+    /// Number of small requests in parallel.
+    pub parallel: u16,
+    /// Number of keys from which pages are listed. Creating them takes minutes per million.
+    pub keys: u64,
+    /// Number of parts of the multipart upload.
+    pub parts: u16,
+    /// Number of transfers at once, of 5 MiB each; every second one is a PUT.
+    pub transfers: u16,
+}
+
+impl S3Benchmark {
+    /// Fails if the size is not valid.
+    pub fn check(&self) -> Result<(), Failure> {
+        if !(1..=SIZE_MAX).contains(&self.size.0) {
+            let message = format!("--size {} is not valid", self.size);
+            return Err(Failure::new(FailureKind::Usage, message).hint("choose a size from 1B to 1GiB"));
+        }
+        Ok(())
+    }
+
+    /// Measures the first gateway that runs, and deletes the objects.
+    pub async fn run(&self, world: &World, launcher: &Launcher) -> Result<report::S3BenchReport, Failure> {
+        let mut interrupt = Interrupt::listen()?;
+        let (s3, client) = (launcher.s3()?, launcher.client(ClientSettings::default())?);
+        let name: BucketName = format!("bench-{:016x}", world.entropy.number()).parse().expect("a valid name");
+        let bench = S3Bench::new(world, &client, s3, &name, self, launcher.notes)?;
+        let owner = Some(DEV_USER.to_owned());
+        let request =
+            CreateBucket { name: name.clone(), owner, adopts: false, has_locking: false, acl: BucketAcl::new() };
+        let bucket = client.buckets().create(&request).await?;
+        let measured = tokio::select! {
+            measured = bench.run() => measured,
+            () = interrupt.received() => Err(Failure::interrupted()),
+        };
+        let clean_up = async {
+            client.buckets().remove(bucket.directory, true).await?;
+            delete_all(&client, format!("{name}/")).await
+        };
+        let cleaned = tokio::select! {
+            cleaned = clean_up => cleaned,
+            () = interrupt.received() => Err(Failure::interrupted()),
+        };
+        if cleaned.is_err() {
+            launcher.notes.tell(format_args!(
+                "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
+            ));
+        }
+        client.close().await;
+        let report = measured?;
+        cleaned?;
+        Ok(report)
+    }
+}

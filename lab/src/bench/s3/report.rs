@@ -1,0 +1,91 @@
+//! The results of `bench s3`, as text and as JSON.
+
+use crate::bench::json::LatencyReport;
+use crate::bench::report::GIB;
+use crate::bench::work::Took;
+use crate::table::{LayOut, Table};
+use dfs_core::unit::ByteCount;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The text shows CPU time per GiB for requests of at least this size, and else per request.
+const LARGE_BYTES: u64 = 1 << 20;
+
+/// The results of `bench s3`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct S3BenchReport {
+    /// The results for each kind of request.
+    pub work: Vec<S3WorkReport>,
+    /// The highest memory use of the gateway since it started; null if it has ended.
+    pub gateway_memory_peak_bytes: Option<u64>,
+}
+
+/// The results for one kind of request.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct S3WorkReport {
+    /// `large PUT`, `large GET`, `small PUT`, `small GET`, `list page`, `complete` or `many at once`.
+    work: &'static str,
+    /// Number of successful requests.
+    pub operations: u64,
+    /// Number of requests that were repeated, because the gateway was busy or the connection failed.
+    retries: u64,
+    /// The duration of the measurement.
+    seconds: f64,
+    /// Number of transferred bytes of objects, not counting replicas.
+    bytes: u64,
+    /// The durations of the requests, with their retries.
+    latency_ms: LatencyReport,
+    /// CPU time of the gateway; null if it has ended.
+    gateway_cpu_ms: Option<u64>,
+    /// CPU time of all metadata and storage nodes; null if one of them did not report or was restarted.
+    nodes_cpu_ms: Option<u64>,
+}
+
+impl S3WorkReport {
+    pub(super) fn new(
+        work: &'static str,
+        took: &Took,
+        retries: u64,
+        gateway_cpu_ms: Option<u64>,
+        nodes_cpu_ms: Option<u64>,
+    ) -> S3WorkReport {
+        let (operations, seconds, bytes) = (took.latencies.len(), took.elapsed.as_secs_f64(), took.bytes);
+        let latency_ms = LatencyReport::of(&took.latencies);
+        S3WorkReport { work, operations, retries, seconds, bytes, latency_ms, gateway_cpu_ms, nodes_cpu_ms }
+    }
+
+    fn cpu_text(&self, cpu_ms: Option<u64>) -> String {
+        match cpu_ms.map(|cpu_ms| cpu_ms as f64) {
+            None => "?".to_owned(),
+            Some(cpu_ms) if self.bytes >= self.operations * LARGE_BYTES => {
+                format!("{:.2} s/GiB", cpu_ms / 1000.0 / (self.bytes as f64 / GIB))
+            }
+            Some(cpu_ms) => format!("{:.2} ms/op", cpu_ms / self.operations as f64),
+        }
+    }
+}
+
+impl S3BenchReport {
+    /// Formats it for people.
+    pub fn text(&self, lay_out: LayOut) -> String {
+        let mut table = Table::new(
+            lay_out,
+            ["WORK", ">OPS/S", ">THROUGHPUT", ">P50", ">P99", ">GATEWAY CPU", ">NODES CPU", ">RETRIES"],
+        );
+        for it in &self.work {
+            let throughput = format!("{}/s", ByteCount((it.bytes as f64 / it.seconds) as u64));
+            table.row([
+                &it.work,
+                &format_args!("{:.1}", it.operations as f64 / it.seconds),
+                if it.bytes > 0 { &throughput } else { &"-" },
+                &format_args!("{:.1} ms", it.latency_ms.p50),
+                &format_args!("{:.1} ms", it.latency_ms.p99),
+                &it.cpu_text(it.gateway_cpu_ms),
+                &it.cpu_text(it.nodes_cpu_ms),
+                &it.retries,
+            ]);
+        }
+        let memory = self.gateway_memory_peak_bytes.map_or("?".to_owned(), |bytes| ByteCount(bytes).to_string());
+        format!("{table}\nPeak memory of the gateway since it started: {memory}\n")
+    }
+}

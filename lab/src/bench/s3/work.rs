@@ -1,0 +1,224 @@
+//! The requests that `bench s3` measures.
+
+use super::S3Benchmark;
+use super::report::{S3BenchReport, S3WorkReport};
+use crate::bench::usage::Usage;
+use crate::bench::work::{SMALL_BYTES, random_content, repeat};
+use crate::launcher::LocalS3;
+use crate::s3::{Connection, Request, Response};
+use bytes::Bytes;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, World};
+use dfs_core::limit::PART_BYTES_MIN;
+use dfs_core::wire::metadata::BucketName;
+use dfs_machine::Notes;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const PAGE_KEYS: u64 = 1000;
+/// Number of requests at once that prepare a measurement.
+const PREPARING_PARALLEL: u16 = 32;
+/// A request that the gateway cannot serve now is repeated after about this pause, as an SDK would do.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A request fails if the gateway has served no request for this long.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// The unit of the CPU times in `/proc/PID/stat`. Linux has this value on all common architectures.
+const TICK_MS: u64 = 10;
+
+/// Runs the benchmark on one gateway and one bucket.
+pub struct S3Bench<'a> {
+    world: &'a World,
+    client: &'a Client,
+    s3: LocalS3,
+    pid: i32,
+    bucket: &'a BucketName,
+    plan: &'a S3Benchmark,
+    notes: Notes,
+    content: Bytes,
+    idle: RefCell<Vec<Connection>>,
+    retries: Cell<u64>,
+    last_success: Cell<Instant>,
+}
+
+impl<'a> S3Bench<'a> {
+    /// Fails if the gateway is not running.
+    pub fn new(
+        world: &'a World,
+        client: &'a Client,
+        s3: LocalS3,
+        bucket: &'a BucketName,
+        plan: &'a S3Benchmark,
+        notes: Notes,
+    ) -> Result<S3Bench<'a>, Failure> {
+        let pid = s3.gateway.pid.ok_or_else(|| {
+            Failure::new(FailureKind::Unavailable, "no gateway is running")
+                .hint("start it with `dfs-cli cluster up -d`")
+        })?;
+        let content = random_content(world, plan.size.0.max(PART_BYTES_MIN) as usize);
+        let (idle, retries, last_success) = (RefCell::default(), Cell::new(0), Cell::new(Instant::now()));
+        Ok(S3Bench { world, client, s3, pid, bucket, plan, notes, content, idle, retries, last_success })
+    }
+
+    pub async fn run(&self) -> Result<S3BenchReport, Failure> {
+        let S3Benchmark { size, duration, parallel, keys, transfers, .. } = *self.plan;
+        let (size, small, once) = (size.0, SMALL_BYTES as u64, Duration::MAX);
+        // This also opens the gateway's connections, which is not measured.
+        self.put("part", PART_BYTES_MIN).await?;
+        let mut work = vec![
+            self.measure("large PUT", (1, 1, once), async |_| self.put("large", size).await).await?,
+            self.measure("large GET", (1, u64::MAX, duration), async |_| self.get("large", size).await).await?,
+        ];
+
+        let put = async |number| self.put(&format!("small/{number}"), small).await;
+        let written = self.measure("small PUT", (parallel, u64::MAX, duration), put).await?;
+        let count = written.operations;
+        let get = async |number| self.get(&format!("small/{}", number % count), small).await;
+        work.extend([written, self.measure("small GET", (parallel, u64::MAX, duration), get).await?]);
+
+        self.notes.tell(format_args!("creating {keys} keys"));
+        repeat(PREPARING_PARALLEL, keys, once, async |number| self.put(&listed_key(number), 0).await).await?;
+        work.push(self.measure("list page", (1, u64::MAX, duration), async |_| self.list().await).await?);
+
+        let (complete, parts) = self.copy_parts().await?;
+        let complete = async |_| self.send(complete.clone(), parts.as_bytes()).await.map(|_| 0);
+        work.push(self.measure("complete", (1, 1, once), complete).await?);
+
+        let transfer = async |number| match number % 2 {
+            0 => self.put(&format!("many/{number}"), PART_BYTES_MIN).await,
+            _ => self.get("part", PART_BYTES_MIN).await,
+        };
+        work.push(self.measure("many at once", (transfers, transfers.into(), once), transfer).await?);
+        Ok(S3BenchReport { work, gateway_memory_peak_bytes: self.gateway_memory_peak() })
+    }
+
+    /// Measures an operation. `parallel` run at once, until `duration` is over or `times` have run.
+    async fn measure(
+        &self,
+        work: &'static str,
+        (parallel, times, duration): (u16, u64, Duration),
+        operation: impl AsyncFn(u64) -> Result<u64, Failure>,
+    ) -> Result<S3WorkReport, Failure> {
+        self.notes.tell(format_args!("measuring: {work}"));
+        // The gateway closes connections that were idle for long.
+        self.idle.borrow_mut().clear();
+        self.retries.set(0);
+        let nodes = self.client.admin().nodes().await?;
+        let (before, gateway_before) = (Usage::now(self.client, &nodes).await, self.gateway_cpu_ms());
+        let took = repeat(parallel, times, duration, operation).await?;
+        let gateway = self.gateway_cpu_ms().zip(gateway_before).and_then(|(now, before)| now.checked_sub(before));
+        let cpu = Usage::now(self.client, &nodes).await.since(&before).cpu_ms;
+        let nodes = cpu.metadata.zip(cpu.storage).map(|(metadata, storage)| metadata + storage);
+        Ok(S3WorkReport::new(work, &took, self.retries.get(), gateway, nodes))
+    }
+
+    fn request(&self, method: &'static str, key: &str) -> Request {
+        Request::new(method, &format!("{}/{key}", self.bucket))
+    }
+
+    /// Runs a request on an idle connection, and repeats it while the gateway is busy.
+    async fn retry<T>(&self, request: impl AsyncFn(&mut Connection) -> Result<T, Failure>) -> Result<T, Failure> {
+        let idle = self.idle.borrow_mut().pop();
+        let mut connection =
+            idle.unwrap_or_else(|| Connection::new(self.world, self.s3.endpoint(), self.s3.credentials.clone()));
+        loop {
+            match request(&mut connection).await {
+                Ok(result) => {
+                    self.last_success.set(Instant::now());
+                    self.idle.borrow_mut().push(connection);
+                    return Ok(result);
+                }
+                Err(failure)
+                    if failure.kind == FailureKind::Unavailable && self.last_success.get().elapsed() < STALL_MAX =>
+                {
+                    self.retries.set(self.retries.get() + 1);
+                    sleep(self.world.entropy.jitter(RETRY_PAUSE)).await;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    async fn send(&self, request: Request, body: &[u8]) -> Result<Response, Failure> {
+        self.retry(async |connection| connection.send(request.clone(), body).await).await
+    }
+
+    async fn put(&self, key: &str, size: u64) -> Result<u64, Failure> {
+        self.send(self.request("PUT", key), &self.content[..size as usize]).await.map(|_| size)
+    }
+
+    /// Reads an object, and checks its bytes.
+    async fn get(&self, key: &str, size: u64) -> Result<u64, Failure> {
+        self.retry(async |connection| {
+            let mut rest = Some(&self.content[..size as usize]);
+            connection
+                .fetch(self.request("GET", key), |piece| rest = rest.and_then(|it| it.strip_prefix(piece)))
+                .await?;
+            match rest {
+                Some([]) => Ok(size),
+                _ => Err(Failure::new(
+                    FailureKind::Integrity,
+                    format_args!("the gateway has returned other bytes for {key}"),
+                )),
+            }
+        })
+        .await
+    }
+
+    /// Lists a page that begins at a random key.
+    async fn list(&self) -> Result<u64, Failure> {
+        let page = self.plan.keys.min(PAGE_KEYS);
+        let mut request = Request::new("GET", self.bucket.as_str()).query("list-type", 2).query("prefix", "keys/");
+        if let Some(after) = (self.world.entropy.number() % (self.plan.keys - page + 1)).checked_sub(1) {
+            request = request.query("start-after", listed_key(after));
+        }
+        match self.send(request, &[]).await?.element("KeyCount").and_then(|count| count.parse::<u64>().ok()) {
+            Some(count) if page == count => Ok(0),
+            _ => Err(Failure::new(FailureKind::Other, format_args!("a page of the listing does not have {page} keys"))),
+        }
+    }
+
+    /// Starts a multipart upload, and copies its parts. Returns the request that completes it, with its body.
+    async fn copy_parts(&self) -> Result<(Request, String), Failure> {
+        self.notes.tell(format_args!("copying {} parts", self.plan.parts));
+        let element = |response: Response, name: &str| {
+            let missing =
+                || Failure::new(FailureKind::Other, format_args!("the response of the gateway has no {name}"));
+            response.element(name).map(str::to_owned).ok_or_else(missing)
+        };
+        let id = element(self.send(self.request("POST", "joined").query("uploads", ""), &[]).await?, "UploadId")?;
+        let parts = RefCell::new(BTreeMap::new());
+        let copy = async |index: u64| {
+            let (number, source) = (index + 1, format!("{}/part", self.bucket));
+            let request = self.request("PUT", "joined").query("uploadId", &id).query("partNumber", number);
+            let tag = element(self.send(request.header("x-amz-copy-source", source), &[]).await?, "ETag")?;
+            parts
+                .borrow_mut()
+                .insert(number, format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"));
+            Ok(0)
+        };
+        repeat(PREPARING_PARALLEL, self.plan.parts.into(), Duration::MAX, copy).await?;
+        let parts: String = parts.into_inner().into_values().collect();
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        Ok((self.request("POST", "joined").query("uploadId", &id), body))
+    }
+
+    /// Reads the fields 14 and 15 of proc_pid_stat(5).
+    fn gateway_cpu_ms(&self) -> Option<u64> {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
+        let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+        ticks.map(|ticks| Some(ticks.parse::<u64>().ok()? * TICK_MS)).sum()
+    }
+
+    fn gateway_memory_peak(&self) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
+        let kibibytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
+        Some(kibibytes.trim().parse::<u64>().ok()? * 1024)
+    }
+}
+
+/// Returns the key with this number. Keys are in the order of their numbers.
+fn listed_key(number: u64) -> String {
+    format!("keys/{number:012}")
+}

@@ -1,0 +1,342 @@
+//! A directory with the certificates and private keys of a cluster.
+//!
+//! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
+//! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
+//! `issued/` has the certificates of client files and those that were replaced, so that their keys can be revoked.
+//!
+//! Deliberately absent: how certificates are made (`dfs_transport::authority`).
+
+use dfs_client::cluster::ClusterFile;
+use dfs_client::diagnosis::EXPIRY_WARNING;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{remaining, utc};
+use dfs_client::{ClientError, local_file};
+use dfs_core::id::Role;
+use dfs_core::time::WallTime;
+use dfs_machine::Notes;
+use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
+use dfs_transport::identity::IdentityPart;
+use dfs_transport::world::World;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The unit of the validity of certificates.
+pub const DAY: Duration = Duration::from_secs(24 * 3600);
+/// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
+const RENEW_BEFORE: Duration = DAY;
+/// What to do about the end of an authority.
+const NEW_AUTHORITY: &str =
+    "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
+/// The directory for the copies of certificates.
+const ISSUED: &str = "issued";
+/// Client name in the client certificate of a local cluster.
+const CLIENT: &str = "local";
+
+/// A directory with an authority, and the certificates and keys that it has issued.
+#[derive(Clone, Debug)]
+pub struct CertificateDirectory(PathBuf, Notes);
+
+/// The paths of a certificate and its private key, both PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdentityFiles {
+    /// The certificate, in PEM.
+    pub certificate: PathBuf,
+    /// The private key, in PEM.
+    pub key: PathBuf,
+}
+
+impl CertificateDirectory {
+    /// Refers to the certificate directory at `path`, which need not exist yet.
+    pub fn new(path: &Path, notes: Notes) -> CertificateDirectory {
+        CertificateDirectory(path.to_owned(), notes)
+    }
+
+    fn files(&self, stem: &str) -> IdentityFiles {
+        let path = |kind| self.0.join(format!("{stem}.{kind}"));
+        IdentityFiles { certificate: path("pem"), key: path("key") }
+    }
+
+    /// Creates a certificate authority with a new key. Fails if the directory already has one.
+    pub fn create_authority(&self, world: &World) -> Result<IdentityFiles, Failure> {
+        let files = self.files("ca");
+        refuse_existing(&files)?;
+        let authority = Authority::create(world).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
+        Ok(files)
+    }
+
+    fn authority(&self) -> Result<Authority, Failure> {
+        let files = self.files("ca");
+        if !files.certificate.exists() && !files.key.exists() {
+            let directory = self.0.display();
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("there is no certificate authority in {directory}"),
+            )
+            .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
+        }
+        Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
+            let path = if matches!(cause, AuthorityError::NotItsKey) { files.key } else { files.certificate };
+            unusable(&path, &cause)
+        })
+    }
+
+    /// Returns the authority if it can still issue certificates. Warns if it expires soon.
+    pub fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
+        let (authority, now) = (self.authority()?, world.wall_clock.now());
+        let expires = inspect(&self.files("ca").certificate)?.not_after;
+        match authority_warning(expires, now) {
+            Some(warning) if expires <= now => return Err(Failure::new(FailureKind::LocalFile, warning)),
+            Some(warning) => self.1.tell(format_args!("warning: {warning}")),
+            None => {}
+        }
+        Ok(authority)
+    }
+
+    /// Issues a certificate for a node or client, with a new private key. Fails if this role and name already have one.
+    pub fn issue(&self, world: &World, role: Role, name: &str, days: u32) -> Result<IdentityFiles, Failure> {
+        let authority = self.valid_authority(world)?;
+        // The authority checks the name before it becomes part of a path.
+        let issued = authority.issue(role, name, DAY * days, world.wall_clock.now());
+        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        let files = self.files(&format!("{role}-{name}"));
+        refuse_existing(&files)?;
+        self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+        Ok(files)
+    }
+
+    /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
+    pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
+        let authority = self.valid_authority(world)?;
+        let mut renewed = Vec::new();
+        for certificate in pem_files(&self.0)? {
+            let old =
+                read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
+            let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
+            let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
+            let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+            let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
+            self.keep(&read(&files.certificate)?)?;
+            self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+            renewed.push(files.certificate);
+        }
+        Ok(renewed)
+    }
+
+    /// Creates the certificate authority and the certificates of a client and of `nodes`, unless they exist. Renews
+    /// certificates that expire soon. Returns the paths of all new certificates.
+    pub fn complete(
+        &self,
+        world: &World,
+        nodes: impl IntoIterator<Item = (Role, String)>,
+    ) -> Result<Vec<PathBuf>, Failure> {
+        let mut created = Vec::new();
+        let authority = self.files("ca");
+        if !authority.certificate.exists() && !authority.key.exists() {
+            created.push(self.create_authority(world)?.certificate);
+        }
+        let authority = self.valid_authority(world)?;
+        let now = world.wall_clock.now();
+        let client = (Role::Admin, CLIENT.to_owned(), self.files("client"));
+        let nodes = nodes.into_iter().map(|(role, name)| {
+            let files = self.files(&format!("{role}-{name}"));
+            (role, name, files)
+        });
+        for (role, name, files) in std::iter::once(client).chain(nodes) {
+            let is_valid = files.key.exists()
+                && files.certificate.exists()
+                && remaining(inspect(&files.certificate)?.not_after, now) > RENEW_BEFORE;
+            if !is_valid {
+                let issued = authority.issue(role, &name, DAY * 365, now);
+                let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+                self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+                created.push(files.certificate);
+            }
+        }
+        Ok(created)
+    }
+
+    /// Keeps a copy of a certificate in `issued/`, and returns its contents.
+    pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
+        let summary = describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let directory = self.0.join(ISSUED);
+        create_private(&directory)?;
+        local_file::replace(&directory.join(format!("{}.pem", summary.key)), certificate.as_bytes(), 0o644)?;
+        Ok(summary)
+    }
+
+    /// Returns the certificates of nodes and clients in the directory and in `issued/`, by role, name and age.
+    pub fn list(&self) -> Result<Vec<CertificateSummary>, Failure> {
+        let (mut paths, issued) = (pem_files(&self.0)?, self.0.join(ISSUED));
+        if issued.exists() {
+            paths.extend(pem_files(&issued)?);
+        }
+        let mut all: Vec<_> =
+            paths.iter().filter_map(|path| inspect(path).ok()).filter(|it| !it.is_authority).collect();
+        all.sort_by_cached_key(|it| (it.role, it.name.clone(), it.not_before, it.key));
+        all.dedup();
+        Ok(all)
+    }
+
+    fn write(&self, files: &IdentityFiles, certificate: &str, key: &str) -> Result<(), Failure> {
+        create_private(&self.0)?;
+        // The key comes first: a certificate without its key would look complete.
+        local_file::replace(&files.key, key.as_bytes(), 0o600)?;
+        local_file::replace(&files.certificate, certificate.as_bytes(), 0o644)
+    }
+}
+
+fn create_private(directory: &Path) -> Result<(), Failure> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|cause| Failure::local_file("create directory", directory, &cause))
+}
+
+/// Returns the paths of the PEM files in a directory, sorted.
+fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = std::fs::read_dir(directory).map_err(|cause| Failure::local_file("read", directory, &cause))?;
+    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem"));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
+fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
+    let state = if expires <= now { "expired at" } else { "is valid only until" };
+    let warning = || format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires));
+    (remaining(expires, now) < EXPIRY_WARNING).then(warning)
+}
+
+/// Reads the certificate in a PEM file or a cluster file, and returns its contents, such as the owner and the validity.
+pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
+    let pem = match ClusterFile::find(path) {
+        Ok(file) => file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?,
+        Err(_) => read(path)?,
+    };
+    describe(&pem).map_err(|cause| unusable(path, &cause))
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(|cause| {
+        let failure = Failure::local_file("read", path, &cause);
+        if cause.kind() == io::ErrorKind::NotFound {
+            Failure { kind: FailureKind::NotFound, ..failure }
+        } else {
+            failure
+        }
+    })
+}
+
+fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
+    Failure::new(FailureKind::LocalFile, format_args!("{}: {cause}", path.display()))
+}
+
+fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
+    match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok()) {
+        Some(path) => Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
+            .hint("remove it first, or use another directory with --dir")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_transport::identity::Identity;
+    use dfs_transport::world::WallClock;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[tokio::test]
+    async fn only_certificates_of_the_own_authority_are_renewed() {
+        let (world, own, other) =
+            (World::production("test"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for directory in [&own, &other] {
+            CertificateDirectory::new(directory.path(), Notes(|_| ())).complete(&world, []).unwrap();
+        }
+        std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
+        assert_eq!(
+            CertificateDirectory::new(own.path(), Notes(|_| ())).renew(&world, 30).unwrap(),
+            [own.path().join("client.pem")]
+        );
+    }
+
+    struct StoppedClock(WallTime);
+
+    impl WallClock for StoppedClock {
+        fn now(&self) -> WallTime {
+            self.0
+        }
+    }
+
+    #[tokio::test]
+    async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
+        let (world, parent) = (World::production("test"), tempfile::tempdir().unwrap());
+        let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
+        directory.complete(&world, []).unwrap();
+        let ca = directory.files("ca").certificate;
+        let end = inspect(&ca).unwrap().not_after;
+        let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
+        let soon = WallTime(end.0 - 1000);
+        directory.renew(&at(soon), 365).unwrap();
+        let warning = authority_warning(end, soon).unwrap();
+        assert!(warning.contains("of the authority is valid only until"), "{warning}");
+        assert_eq!(authority_warning(end, world.wall_clock.now()), None);
+        assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
+        assert!(directory.issue(&at(end), Role::Client, "me", 365).unwrap_err().message.contains("authority expired"));
+    }
+
+    #[tokio::test]
+    async fn keys_are_for_their_owner_alone() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(&parent.path().join("certs"), Notes(|_| ()));
+        directory.complete(&world, [(Role::Metadata, "1".to_owned())]).unwrap();
+        for entry in std::fs::read_dir(&directory.0).unwrap() {
+            let entry = entry.unwrap();
+            let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
+            let is_key = entry.path().extension().is_some_and(|kind| kind == "key");
+            assert_eq!(mode, if is_key { 0o600 } else { 0o644 }, "{:?}", entry.path());
+        }
+        assert_eq!(directory.0.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        let files = directory.files("metadata-1");
+        let load = || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
+        load().unwrap();
+        std::fs::set_permissions(&files.key, std::fs::Permissions::from_mode(0o640)).unwrap();
+        assert!(load().unwrap_err().to_string().contains("chmod 600"));
+    }
+
+    #[tokio::test]
+    async fn what_exists_is_not_replaced() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
+        let nobody = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(nobody.kind, FailureKind::NotFound);
+        directory.create_authority(&world).unwrap();
+        assert_eq!(directory.create_authority(&world).unwrap_err().kind, FailureKind::AlreadyExists);
+        directory.issue(&world, Role::Client, "me", 365).unwrap();
+        let again = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(again.kind, FailureKind::AlreadyExists);
+        assert!(directory.issue(&world, Role::Client, "../me", 365).is_err());
+        assert!(directory.issue(&world, Role::Storage, "one", 365).is_err());
+    }
+
+    #[tokio::test]
+    async fn completing_makes_what_is_missing_and_renews_what_expires() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
+        let nodes = || [(Role::Storage, "1".to_owned()), (Role::Storage, "2".to_owned())];
+        assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 4);
+        assert_eq!(directory.complete(&world, nodes()).unwrap(), Vec::<PathBuf>::new());
+        let soon = directory.files("storage-1");
+        std::fs::remove_file(&soon.certificate).unwrap();
+        std::fs::remove_file(&soon.key).unwrap();
+        directory.issue(&world, Role::Storage, "1", 1).unwrap();
+        std::fs::remove_file(directory.files("storage-2").key).unwrap();
+        assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 2);
+    }
+}

@@ -1,0 +1,242 @@
+//! A local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
+//! also through its S3 gateway.
+//!
+//! The demo uses only the launcher, the client library and S3. The cluster's processes end with the demo, even if the demo
+//! is killed. Their files are deleted too, unless the demo was killed.
+
+mod journal;
+
+use crate::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
+use crate::s3::{Connection, Request};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{Links, to_read};
+use dfs_client::report::words::speed_summary;
+use dfs_client::{Client, ClientSettings, DownloadRequest, FileSource, Progress, UploadRequest};
+use dfs_core::checksum::Digest;
+use dfs_core::id::NodeName;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
+use dfs_machine::Notes;
+use dfs_transfer::{PartFile, download_file};
+use dfs_transport::world::World;
+pub use journal::Journal;
+use sha2::{Digest as _, Sha256};
+use std::fs::DirBuilder;
+use std::io::Read;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use tokio::time::Instant;
+
+/// The directory for the upload that follows the failures. It then becomes a bucket.
+const DEGRADED: &str = "degraded";
+
+/// Creates what follows a transfer, from a word such as `uploading` and the name of the file.
+pub type NewProgress = fn(&'static str, &str) -> Box<dyn Progress>;
+
+/// Runs the demo with a local `file`, which gets `name`, and adds its steps to `journal`. With `keep`, the cluster goes on running;
+/// its directory is returned.
+pub async fn run(
+    world: &World,
+    (file, name): (&Path, &FileName),
+    keep: bool,
+    journal: &mut Journal,
+) -> Result<Option<PathBuf>, Failure> {
+    let directory = DemoDirectory::create(world, keep, journal.notes)?;
+    play(world, &directory, file, name, journal).await?;
+    if keep {
+        return Ok(Some(directory.launcher.layout().root().to_owned()));
+    }
+    let started = Instant::now();
+    directory.launcher.purge().await?;
+    journal.add("stop", "stopped all nodes and deleted their data", started);
+    Ok(None)
+}
+
+/// The temporary directory of the demo, with its cluster. When dropped, kills the nodes and deletes the directory,
+/// unless `keep` is true.
+struct DemoDirectory {
+    path: PathBuf,
+    launcher: Launcher,
+    keep: bool,
+}
+
+impl DemoDirectory {
+    fn create(world: &World, keep: bool, notes: Notes) -> Result<DemoDirectory, Failure> {
+        let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
+        let created = DirBuilder::new().mode(0o700).create(&path);
+        created.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
+        let launcher = Launcher::new(world, &path.join("cluster"), !keep, notes)?;
+        Ok(DemoDirectory { path, launcher, keep })
+    }
+}
+
+impl Drop for DemoDirectory {
+    fn drop(&mut self) {
+        if !self.keep {
+            self.launcher.destroy();
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+async fn play(
+    world: &World,
+    directory: &DemoDirectory,
+    file: &Path,
+    name: &FileName,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let launcher = &directory.launcher;
+    let started = Instant::now();
+    let ReadyCluster { shape, missing, .. } = launcher.up(RequestedShape::default()).await?;
+    // The demo kills nodes, so it needs all of them.
+    missing.into_values().next().map_or(Ok(()), Err)?;
+    journal.add("start", shape.to_string(), started);
+
+    let client = launcher.client(ClientSettings::default())?;
+    let expected = sha256(world, file).await?;
+    upload(world, &client, file, name, journal).await?;
+
+    let leader = NodeName::metadata(client.admin().status().await?.leader.node);
+    let nodes = client.admin().nodes().await?.storage;
+    let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
+    let fullest = fullest.ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
+    for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
+        let started = Instant::now();
+        launcher.kill(name).await?;
+        journal.add("kill", format!("{name}, {role}"), started);
+    }
+    let started = Instant::now();
+    let leader = NodeName::metadata(client.admin().status().await?.leader.node);
+    journal.add("elect", format!("{leader} is the new leader"), started);
+
+    let copy = directory.path.join("copy");
+    download(world, &client, name, &copy, expected, journal).await?;
+    let second =
+        FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    upload(world, &client, file, &second, journal).await?;
+    download(world, &client, &second, &copy, expected, journal).await?;
+    get_object(world, launcher, &client, &second, expected, journal).await?;
+    client.close().await;
+    Ok(())
+}
+
+/// Makes the directory of a file a bucket, reads the file through the gateway, and compares its SHA-256 with `expected`.
+async fn get_object(
+    world: &World,
+    launcher: &Launcher,
+    client: &Client,
+    name: &FileName,
+    expected: Digest,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let (started, s3) = (Instant::now(), launcher.s3()?);
+    let bucket = DEGRADED.parse().expect("a valid name");
+    let owner = Some(DEV_USER.to_owned());
+    client
+        .buckets()
+        .create(&CreateBucket { name: bucket, owner, adopts: true, has_locking: false, acl: BucketAcl::new() })
+        .await?;
+    let (mut hasher, mut size) = (Sha256::new(), 0);
+    let receive = |piece: &[u8]| {
+        hasher.update(piece);
+        size += piece.len() as u64;
+    };
+    Connection::new(world, s3.endpoint(), s3.credentials)
+        .fetch(Request::new("GET", &name.to_string()), receive)
+        .await?;
+    if Digest(hasher.finalize().into()) != expected {
+        return Err(Failure::new(
+            FailureKind::Integrity,
+            format_args!("the gateway has returned other bytes for {name}"),
+        ));
+    }
+    journal.add(
+        "S3 GET",
+        format!("s3://{name}: {}; SHA-256 is identical", speed_summary(size, started.elapsed())),
+        started,
+    );
+    Ok(())
+}
+
+async fn upload(
+    world: &World,
+    client: &Client,
+    file: &Path,
+    name: &FileName,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let source = FileSource::open_with(&world.scope, file, to_read(Links::Followed)).await;
+    let source = source.map_err(|cause| Failure::local_file("read", file, &cause))?;
+    let progress = (journal.new_progress)("uploading", &name.to_string());
+    let request = UploadRequest::new(name.clone(), world.wall_clock.now());
+    let uploaded = client.upload(source, UploadRequest { progress: &*progress, ..request }).await?;
+    journal.add("upload", format!("{name}: {}", speed_summary(uploaded.size, started.elapsed())), started);
+    Ok(())
+}
+
+/// Downloads a file to the local path `copy`, compares its SHA-256 with `expected`, and deletes the local copy.
+async fn download(
+    world: &World,
+    client: &Client,
+    name: &FileName,
+    copy: &Path,
+    expected: Digest,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let progress = (journal.new_progress)("downloading", &name.to_string());
+    let file = client.tree().stat(name.clone()).await?;
+    let part = PartFile::create(copy, &world.entropy)?;
+    download_file(world, client, &file, (part, 0), DownloadRequest::default(), &*progress).await?;
+    let took = started.elapsed();
+    let found = sha256(world, copy).await?;
+    std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
+    if found != expected {
+        return Err(Failure::new(FailureKind::Integrity, format_args!("the bytes of {name} have changed")));
+    }
+    journal.add("download", format!("{name}: {}; SHA-256 is identical", speed_summary(file.size, took)), started);
+    Ok(())
+}
+
+async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
+    let owned = path.to_owned();
+    let hash = move || {
+        let (mut file, mut hasher, mut buffer) = (std::fs::File::open(owned)?, Sha256::new(), vec![0; 1 << 20]);
+        loop {
+            match file.read(&mut buffer)? {
+                0 => return Ok(Digest(hasher.finalize().into())),
+                length => hasher.update(&buffer[..length]),
+            }
+        }
+    };
+    let hashed =
+        world.scope.blocking(hash).await.map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
+    hashed.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_demo_leaves_nothing_behind() {
+        let world = World::production("test");
+        let directory = DemoDirectory::create(&world, false, Notes(|_| ())).unwrap();
+        let path = directory.path.clone();
+        std::fs::write(path.join("copy"), "half").unwrap();
+        drop(directory);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_file_is_hashed_as_a_whole() {
+        let world = World::production("test");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        let content = vec![7; 3_000_000];
+        std::fs::write(&path, &content).unwrap();
+        assert_eq!(sha256(&world, &path).await.unwrap(), Digest::of(&content));
+    }
+}

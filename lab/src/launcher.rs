@@ -1,0 +1,276 @@
+//! Starts, watches and stops a local cluster of real processes.
+//!
+//! Owns a cluster directory ([`Layout`]) and the processes named by the pid files in it. Commands lock the directory
+//! before they change it. A launcher can stop nodes that another launcher has started.
+//!
+//! Deliberately absent: output to the user.
+
+mod fault;
+mod gateway;
+mod layout;
+mod lock;
+mod log_file;
+mod missing;
+mod port;
+mod process;
+mod ready;
+mod record;
+mod shape;
+mod spawn;
+mod stop;
+
+use dfs_machine::Notes;
+pub use gateway::{DEV_USER, LocalS3};
+pub use layout::Layout;
+pub use port::PortReservations;
+pub use process::Process;
+pub use shape::{RequestedShape, Shape};
+
+use crate::certificate::CertificateDirectory;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientSettings, local_file};
+use dfs_core::id::{NodeId, NodeName};
+use dfs_transport::world::World;
+use lock::DirectoryLock;
+use missing::MissingNodes;
+use parking_lot::Mutex;
+use ready::Starts;
+use record::ClusterRecord;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Maximum time for a cluster or node to become ready after its start.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time that a command waits for the lock of a cluster directory. Another `cluster up` may hold the lock until
+/// its cluster is ready.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// A node of a local cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalNode {
+    /// Its role and number.
+    pub name: NodeName,
+    /// Port of the node on 127.0.0.1: TCP for a gateway, else UDP.
+    pub port: u16,
+    /// Process id of the node. Absent if the node is not running.
+    pub pid: Option<i32>,
+    /// The path of its log.
+    pub log: PathBuf,
+}
+
+/// A local cluster that works, possibly without some of its nodes.
+#[derive(Debug)]
+pub struct ReadyCluster {
+    /// Its numbers of nodes.
+    pub shape: Shape,
+    /// The nodes that were not running before.
+    pub started: Vec<NodeName>,
+    /// The nodes that did not start, each with the reason.
+    pub missing: BTreeMap<NodeName, Failure>,
+}
+
+/// Starts and stops the nodes of one local cluster.
+#[derive(Debug)]
+pub struct Launcher {
+    world: World,
+    layout: Layout,
+    /// Path of the `dfs-cli` program that runs the nodes.
+    executable: PathBuf,
+    /// If true, the operating system kills the nodes when the thread that started them ends.
+    end_with_parent: bool,
+    /// Node processes that this launcher has started. It must reap them when they end.
+    children: Mutex<Vec<(NodeName, Child)>>,
+    reservations: PortReservations,
+    pub(crate) notes: Notes,
+}
+
+impl Launcher {
+    /// Creates a launcher for a cluster directory, which need not exist yet. If `end_with_parent` is false, the nodes
+    /// keep running after this process ends.
+    pub fn new(world: &World, directory: &Path, end_with_parent: bool, notes: Notes) -> Result<Launcher, Failure> {
+        let own = Path::new("/proc/self/exe");
+        let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own, &cause))?;
+        let layout = Layout::of(directory)?;
+        Ok(Launcher {
+            world: world.clone(),
+            layout,
+            executable,
+            end_with_parent,
+            notes,
+            children: Mutex::default(),
+            reservations: PortReservations::default(),
+        })
+    }
+
+    /// Returns the paths of the cluster directory.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Starts all nodes that are not running, and waits until they are ready. Nodes that do not start are skipped if
+    /// the cluster works without them: with a majority of its metadata nodes (when it starts for the first time, with
+    /// all of them) and a write quorum of storage nodes.
+    ///
+    /// An existing cluster can get more gateways, and keeps its other numbers of nodes. A cluster with a gateway gets the
+    /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
+    pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
+        // Invalid numbers are refused before the directory is created.
+        let new = requested.or(Shape::default())?;
+        self.layout.create()?;
+        let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
+        let mut record = match ClusterRecord::read(&self.layout.record())? {
+            Some(record) => record,
+            None => self.create_record(new)?,
+        };
+        let (old, shape) = (record.shape, requested.or(record.shape)?);
+        if shape != old.with_gateways(old.gateways().max(shape.gateways()))? {
+            let (metadata, storage, gateways) = (old.metadata(), old.storage(), old.gateways());
+            let message = format!("the cluster in {} has {old}", self.layout.root().display());
+            return Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
+                "use -m {metadata} -s {storage} -g {gateways}, or another name or directory with --cluster"
+            )));
+        }
+        record = ClusterRecord { shape, ports: self.choose_ports(shape, record.ports)?, ..record };
+        if shape != old {
+            record.write(&self.layout.record())?;
+        }
+        self.create_certificates(&record)?;
+
+        let is_new = record.cluster.is_none();
+        let (mut starts, mut missing) = (Starts::new(), MissingNodes::new(shape, is_new));
+        for name in record.shape.names().filter(|name| self.running(*name).is_none()).collect::<Vec<_>>() {
+            // Until the cluster has been ready once, its initialisation can be repeated safely. After that it must not
+            // be repeated: a node with an empty disk would create a second cluster.
+            let initialises = is_new && name == NodeName::metadata(NodeId(1));
+            match self.spawn(&record, name, initialises) {
+                Ok(()) => drop(starts.insert(name, Instant::now())),
+                Err(failure) => missing.add(name, failure)?,
+            }
+        }
+        let client = self.client(ready::client_settings())?;
+        let names = record.shape.names().filter(|name| !missing.contains(*name)).collect();
+        self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure)).await?;
+        if is_new {
+            record.cluster = Some(client.admin().status().await?.cluster);
+            record.write(&self.layout.record())?;
+        }
+        if shape.gateways() > 0 {
+            self.create_dev_key().await?;
+        }
+        let missing = missing.into_reasons();
+        let started = starts.into_keys().filter(|name| !missing.contains_key(name)).collect();
+        Ok(ReadyCluster { shape, started, missing })
+    }
+
+    /// Chooses the ports of a new cluster and writes them to `cluster.toml`. Fails if the cluster directory contains
+    /// files other than the lock.
+    fn create_record(&self, shape: Shape) -> Result<ClusterRecord, Failure> {
+        if !self.layout.is_empty()? {
+            let message = format!("{} contains other files and no cluster", self.layout.root().display());
+            return Err(
+                Failure::new(FailureKind::AlreadyExists, message).hint("use another name or directory with --cluster")
+            );
+        }
+        let record = ClusterRecord { shape, ports: self.choose_ports(shape, BTreeMap::new())?, cluster: None };
+        record.write(&self.layout.record())?;
+        Ok(record)
+    }
+
+    /// Creates the cluster file for clients if it is missing, and all certificates that are missing or about to expire.
+    fn create_certificates(&self, record: &ClusterRecord) -> Result<(), Failure> {
+        let nodes = record.shape.names().map(|name| (name.role, name.id.to_string()));
+        CertificateDirectory::new(&self.layout.certificates(), self.notes).complete(&self.world, nodes)?;
+        let path = self.layout.client();
+        if path.exists() {
+            return Ok(());
+        }
+        let text = format!(
+            "# The cluster file for clients: `dfs-cli … --cluster {}`.\n\
+             addresses = {:?}\nca = \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
+            self.layout.root().display(),
+            record.metadata_addresses(),
+        );
+        local_file::replace(&path, text.as_bytes(), 0o644)
+    }
+
+    /// Creates a client of this local cluster.
+    pub fn client(&self, settings: ClientSettings) -> Result<Client, Failure> {
+        Ok(Client::from_file(&self.world, &self.layout.client(), settings)?)
+    }
+
+    /// Returns all nodes of the local cluster, metadata nodes first.
+    pub fn nodes(&self) -> Result<Vec<LocalNode>, Failure> {
+        let record = self.record()?;
+        let node = |(name, port): (&NodeName, &u16)| LocalNode {
+            name: *name,
+            port: *port,
+            pid: self.running(*name).map(|process| process.pid()),
+            log: self.layout.log(*name),
+        };
+        Ok(record.ports.iter().map(node).collect())
+    }
+
+    fn record(&self) -> Result<ClusterRecord, Failure> {
+        ClusterRecord::read(&self.layout.record())?.ok_or_else(|| {
+            Failure::new(FailureKind::NotFound, format_args!("there is no cluster in {}", self.layout.root().display()))
+                .hint("start one with `dfs-cli cluster up`, or choose another with --cluster")
+        })
+    }
+
+    /// Reads `cluster.toml`. Fails if the cluster has no node with this name.
+    fn record_with(&self, name: NodeName) -> Result<ClusterRecord, Failure> {
+        let record = self.record()?;
+        if record.ports.contains_key(&name) {
+            return Ok(record);
+        }
+        let message = format!("there is no node {name}: the cluster has {}", record.shape);
+        Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli cluster status` lists all nodes"))
+    }
+
+    /// Returns the last `count` lines of a node's log.
+    pub fn log_tail(&self, name: NodeName, count: usize) -> Result<Vec<String>, Failure> {
+        self.record_with(name)?;
+        let path = self.layout.log(name);
+        log_file::tail(&path, count).map_err(|error| Failure::local_file("read", &path, &error))
+    }
+
+    /// Returns the last log message of a crashed node. Returns `None` if the node is running or was stopped by a
+    /// launcher.
+    pub fn failure_of(&self, name: NodeName) -> Option<String> {
+        let has_failed = self.layout.pid(name).exists() && self.running(name).is_none();
+        has_failed.then(|| log_file::last_message(&self.layout.log(name)))
+    }
+
+    /// Restarts a node, or starts it if it is not running. Waits until the node is ready.
+    pub async fn restart(&self, name: NodeName) -> Result<(), Failure> {
+        let record = self.record_with(name)?;
+        let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
+        self.reservations.reserve(record.ports.get(&name).copied());
+        if let Some(process) = self.running(name) {
+            self.terminate(name, process).await?;
+        }
+        self.create_certificates(&record)?;
+        self.spawn(&record, name, false)?;
+        let client = self.client(ready::client_settings())?;
+        let starts = Starts::from([(name, Instant::now())]);
+        self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await
+    }
+
+    /// Returns the process of a node, if the node is running.
+    fn running(&self, name: NodeName) -> Option<Process> {
+        // Reaps child processes that have ended.
+        self.children.lock().retain_mut(|(_, child)| matches!(child.try_wait(), Ok(None)));
+        Process::read(&self.layout.pid(name)).filter(Process::is_running)
+    }
+
+    /// Returns the names of all nodes that are running.
+    pub fn running_nodes(&self) -> Result<BTreeSet<NodeName>, Failure> {
+        Ok(self.record()?.shape.names().filter(|name| self.running(*name).is_some()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! Injects faults into the nodes of a local cluster.
+
+use super::Launcher;
+use super::stop::not_running;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::local_file;
+use dfs_core::id::NodeName;
+use dfs_nodes::fault::NodeFault;
+use rustix::process::Signal;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+impl Launcher {
+    /// Keeps other commands from injecting faults while the returned file is open.
+    pub fn lock_faults(&self) -> Result<File, Failure> {
+        self.record()?;
+        let path = self.layout.root().join("nodes/chaos.lock");
+        let file = File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+        let busy = || Failure::new(FailureKind::Refused, "another `dfs-cli chaos` is running on this cluster");
+        local_file::try_lock(&file, &path).then_some(file).ok_or_else(busy)
+    }
+
+    /// Sends a signal to a node, and does not wait for its effect.
+    pub fn send(&self, name: NodeName, signal: Signal) -> Result<(), Failure> {
+        let sent = self.running(name).ok_or_else(|| not_running(name))?.signal(signal);
+        sent.map(drop)
+            .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot signal {name}: {}", plain(&cause))))
+    }
+
+    /// Tells a node to begin or end a fault. A restart also ends it.
+    pub fn set_fault(&self, name: NodeName, fault: Option<NodeFault>) -> Result<(), Failure> {
+        local_file::replace(&self.layout.fault(name), &Vec::from_iter(fault.map(|fault| fault as u8)), 0o600)?;
+        self.send(name, Signal::USR1)
+    }
+
+    /// Deletes the data of a node that is not running.
+    pub fn wipe(&self, name: NodeName) -> Result<(), Failure> {
+        let data = self.layout.node(name).join("data");
+        std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))
+    }
+
+    /// Flips a bit where the bytes `pattern` occur in the newest chunks of a storage node.
+    pub async fn flip_bit(&self, name: NodeName, pattern: Vec<u8>) -> Result<(), Failure> {
+        let segments = self.layout.node(name).join("data/segments");
+        let flip =
+            move || flip_bit(&segments, &pattern).map_err(|cause| Failure::local_file("damage", &segments, &cause));
+        self.world.scope.blocking(flip).await.map_err(|_| Failure::interrupted())?
+    }
+}
+
+fn flip_bit(directory: &Path, pattern: &[u8]) -> io::Result<()> {
+    const STEP: usize = 1 << 20;
+    let mut paths = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.sort();
+    let mut buffer = vec![0; STEP + pattern.len()];
+    for path in paths.iter().rev() {
+        let file = File::options().read(true).write(true).open(path)?;
+        for offset in (0..=file.metadata()?.len() / STEP as u64).rev().map(|step| step * STEP as u64) {
+            let length = file.read_at(&mut buffer, offset)?;
+            if let Some(at) = memchr::memmem::find(&buffer[..length], pattern) {
+                return file.write_all_at(&[buffer[at] ^ 1], offset + at as u64).and_then(|()| file.sync_data());
+            }
+        }
+    }
+    Err(io::Error::other("the chunk is not there"))
+}

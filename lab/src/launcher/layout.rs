@@ -1,0 +1,119 @@
+//! The files of a cluster directory.
+//!
+//! ```text
+//! DIR/cluster.toml             ports of the nodes, id of the cluster
+//! DIR/client.toml              cluster file for clients
+//! DIR/s3.toml                  access key of the user `dev`, if the cluster has a gateway
+//! DIR/certs/                   certificates and keys
+//! DIR/nodes/NAME/node.toml     settings of a node
+//! DIR/nodes/NAME/data/         data of a node
+//! DIR/nodes/NAME/log           log of a node
+//! DIR/nodes/NAME/pid           process id of a node
+//! DIR/lock                     locked by the command that changes the directory
+//! ```
+
+use dfs_client::failure::Failure;
+use dfs_core::id::NodeName;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The paths of all files in the directory of a local cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout(PathBuf);
+
+impl Layout {
+    /// Returns the file paths for a cluster directory, which need not exist yet.
+    pub fn of(directory: &Path) -> Result<Layout, Failure> {
+        std::path::absolute(directory).map(Layout).map_err(|cause| Failure::local_file("find", directory, &cause))
+    }
+
+    /// Returns the cluster directory.
+    pub fn root(&self) -> &Path {
+        &self.0
+    }
+
+    /// Returns the file with the ports and the id of the cluster.
+    pub fn record(&self) -> PathBuf {
+        self.0.join("cluster.toml")
+    }
+
+    /// Returns the cluster file for clients.
+    pub fn client(&self) -> PathBuf {
+        self.0.join(dfs_client::cluster::FILE_NAME)
+    }
+
+    /// Returns the file with the access key of the user `dev`.
+    pub fn access_key(&self) -> PathBuf {
+        self.0.join("s3.toml")
+    }
+
+    /// Returns the directory with the certificates and keys.
+    pub fn certificates(&self) -> PathBuf {
+        self.0.join("certs")
+    }
+
+    /// Returns the file that commands lock.
+    pub fn lock(&self) -> PathBuf {
+        self.0.join("lock")
+    }
+
+    /// Returns the directory of a node.
+    pub fn node(&self, name: NodeName) -> PathBuf {
+        self.0.join("nodes").join(name.to_string())
+    }
+
+    /// Returns the log of a node.
+    pub fn log(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("log")
+    }
+
+    /// Returns the file with the process id of a node.
+    pub fn pid(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("pid")
+    }
+
+    /// Returns the file that names the fault which a node is told to have.
+    pub fn fault(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("fault")
+    }
+
+    /// Creates the cluster directory unless it exists. A new directory is accessible only to its owner.
+    pub fn create(&self) -> Result<(), Failure> {
+        create_private(&self.0)
+    }
+
+    /// True if the cluster directory contains nothing but its lock file.
+    pub fn is_empty(&self) -> Result<bool, Failure> {
+        let names = || std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+        let names = names().map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
+        Ok(names.iter().all(|name| name == "lock"))
+    }
+}
+
+/// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.
+pub(super) fn create_private(path: &Path) -> Result<(), Failure> {
+    match DirBuilder::new().recursive(true).mode(0o700).create(path) {
+        Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        outcome => outcome.map_err(|cause| Failure::local_file("create directory", path, &cause)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_new_directory_is_for_its_owner_alone() {
+        let parent = tempfile::tempdir().unwrap();
+        let layout = Layout::of(&parent.path().join("a/b")).unwrap();
+        layout.create().unwrap();
+        assert_eq!(layout.root().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        std::fs::write(layout.lock(), "").unwrap();
+        assert!(layout.is_empty().unwrap());
+        std::fs::write(layout.record(), "").unwrap();
+        assert!(!layout.is_empty().unwrap());
+    }
+}

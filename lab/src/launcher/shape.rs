@@ -1,0 +1,158 @@
+//! The shape of a local cluster: how many metadata nodes, storage nodes and gateways it has.
+
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::settings::write_quorum;
+use dfs_core::unit::count;
+use std::fmt;
+
+const METADATA_NODES_MAX: u16 = 7;
+const STORAGE_NODES_MAX: u16 = 64;
+const GATEWAYS_MAX: u16 = 16;
+/// Number of copies of each chunk, if there are enough storage nodes.
+const REPLICATION: u8 = 3;
+
+/// Valid numbers of nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shape {
+    metadata: u16,
+    storage: u16,
+    gateways: u16,
+}
+
+/// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestedShape {
+    /// Number of metadata nodes: 1, 3, 5 or 7.
+    pub metadata: Option<u16>,
+    /// Number of storage nodes.
+    pub storage: Option<u16>,
+    /// Number of S3 gateways; a cluster can get more later.
+    pub gateways: Option<u16>,
+}
+
+impl RequestedShape {
+    /// Checks the numbers, and takes those that are absent from `other`.
+    pub fn or(self, other: Shape) -> Result<Shape, Failure> {
+        Shape::new(self.metadata.unwrap_or(other.metadata), self.storage.unwrap_or(other.storage))?
+            .with_gateways(self.gateways.unwrap_or(other.gateways))
+    }
+}
+
+impl Shape {
+    /// Checks the numbers of metadata and storage nodes. The number of metadata nodes must be odd. There is no gateway.
+    pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
+        let refused = |message: String, hint: String| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        match (metadata, storage) {
+            (0, _) => refused(
+                "a cluster needs a metadata node".to_owned(),
+                "use -m 1, or -m 3 to survive the failure of one".to_owned(),
+            ),
+            (many, _) if many > METADATA_NODES_MAX => refused(
+                format!("{many} metadata nodes are too many"),
+                format!("use -m 1, 3, 5 or {METADATA_NODES_MAX}"),
+            ),
+            (even, _) if even % 2 == 0 => refused(
+                format!("{even} metadata nodes survive no more failures than {}", even - 1),
+                format!("use -m {} or -m {}", even - 1, even + 1),
+            ),
+            (_, 0) => refused("a cluster needs a storage node".to_owned(), "use -s 1 or more".to_owned()),
+            (_, many) if many > STORAGE_NODES_MAX => refused(
+                format!("{many} storage nodes are too many for one machine"),
+                format!("use at most -s {STORAGE_NODES_MAX}"),
+            ),
+            _ => Ok(Shape { metadata, storage, gateways: 0 }),
+        }
+    }
+
+    /// Checks and changes the number of gateways.
+    pub fn with_gateways(self, gateways: u16) -> Result<Shape, Failure> {
+        if gateways > GATEWAYS_MAX {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{gateways} gateways are too many for one machine"),
+            )
+            .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
+        }
+        Ok(Shape { gateways, ..self })
+    }
+
+    /// Returns the number of gateways.
+    pub fn gateways(self) -> u16 {
+        self.gateways
+    }
+
+    /// Returns the number of metadata nodes.
+    pub fn metadata(self) -> u16 {
+        self.metadata
+    }
+
+    /// Returns the number of storage nodes.
+    pub fn storage(self) -> u16 {
+        self.storage
+    }
+
+    /// Returns the names of all nodes, metadata nodes first and gateways last.
+    pub fn names(self) -> impl Iterator<Item = NodeName> {
+        let ids = |count: u16| (1..=u64::from(count)).map(NodeId);
+        let gateways = ids(self.gateways).map(|id| NodeName { role: Role::Gateway, id });
+        ids(self.metadata).map(NodeName::metadata).chain(ids(self.storage).map(NodeName::storage)).chain(gateways)
+    }
+
+    /// Returns the number of copies of each chunk: three, or the number of storage nodes if there are fewer.
+    pub fn replication(self) -> u8 {
+        u8::try_from(self.storage).unwrap_or(REPLICATION).min(REPLICATION)
+    }
+
+    /// Returns the number of storage nodes that an upload needs.
+    pub fn write_quorum(self) -> u16 {
+        write_quorum(self.replication()).into()
+    }
+}
+
+impl Default for Shape {
+    fn default() -> Self {
+        Shape { metadata: 3, storage: 3, gateways: 1 }
+    }
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} metadata and {} storage nodes", self.metadata, self.storage)?;
+        match self.gateways {
+            0 => Ok(()),
+            gateways => write!(f, ", and {}", count(gateways.into(), "S3 gateway", "S3 gateways")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shapes_that_make_no_sense_are_refused_with_the_fix() {
+        for (metadata, storage, fix) in [
+            (0, 3, "use -m 1"),
+            (2, 3, "use -m 1 or -m 3"),
+            (4, 3, "use -m 3 or -m 5"),
+            (9, 3, "use -m 1, 3, 5 or 7"),
+            (3, 0, "use -s 1"),
+            (3, 65, "use at most -s 64"),
+        ] {
+            let failure = Shape::new(metadata, storage).unwrap_err();
+            assert!(failure.hint.as_ref().is_some_and(|hint| hint.contains(fix)), "{failure}");
+        }
+    }
+
+    #[test]
+    fn a_shape_names_its_nodes_and_its_copies() {
+        let names: Vec<String> = Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
+        assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
+        let last = Shape::default().names().last().unwrap();
+        assert_eq!(last.to_string(), "gateway-1");
+        assert_eq!(Shape::default().with_gateways(17).unwrap_err().kind, FailureKind::Usage);
+        let copies = [1, 2, 3, 5].map(|storage| Shape::new(1, storage).unwrap().replication());
+        assert_eq!(copies, [1, 2, 3, 3]);
+    }
+}

@@ -1,0 +1,124 @@
+use super::*;
+use dfs_machine::Notes;
+use std::process::Command;
+
+/// Creates a launcher that runs a shell script instead of `dfs-cli`. `program` is the text of the script.
+///
+/// Another process writes the script. If this one did, a process that another test starts meanwhile could still have the
+/// script open for writing, and Linux does not run such files (`ETXTBSY`).
+fn launcher(world: &World, directory: &Path, program: &str) -> Launcher {
+    let executable = directory.join("program");
+    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 700 "$0""#;
+    let written = Command::new("sh").args(["-c", write]).arg(&executable).arg(program).status().unwrap();
+    assert!(written.success());
+    Launcher { executable, ..Launcher::new(world, &directory.join("cluster"), false, Notes(|_| ())).unwrap() }
+}
+
+/// Creates a cluster and starts its first node, without waiting until the node is ready.
+fn start_one(launcher: &Launcher) -> NodeName {
+    launcher.layout.create().unwrap();
+    let record = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap();
+    launcher.create_certificates(&record).unwrap();
+    let name = record.shape.names().next().unwrap();
+    launcher.spawn(&record, name, false).unwrap();
+    name
+}
+
+fn shape(metadata: Option<u16>, storage: Option<u16>) -> RequestedShape {
+    RequestedShape { metadata, storage, gateways: Some(0) }
+}
+
+const RUNS: &str = "exec sleep 600";
+
+#[tokio::test]
+async fn a_node_is_killed_and_its_pid_forgotten() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let launcher = launcher(&world, directory.path(), RUNS);
+    let name = start_one(&launcher);
+    let nodes = launcher.nodes().unwrap();
+    assert_eq!(nodes.len(), 2);
+    assert!(nodes[0].pid.is_some() && nodes[1].pid.is_none());
+    launcher.kill(name).await.unwrap();
+    assert!(launcher.running_nodes().unwrap().is_empty());
+    assert_eq!(launcher.failure_of(name), None);
+    let again = launcher.kill(name).await.unwrap_err();
+    assert!(again.kind == FailureKind::NotFound && again.message.contains("is not running"), "{again}");
+    let unknown = launcher.kill("storage-9".parse().unwrap()).await.unwrap_err();
+    assert!(
+        unknown.kind == FailureKind::NotFound && unknown.message.contains("there is no node storage-9"),
+        "{unknown}"
+    );
+}
+
+#[tokio::test]
+async fn another_launcher_stops_what_one_has_started() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let first = launcher(&world, directory.path(), RUNS);
+    let name = start_one(&first);
+    let second = launcher(&world, directory.path(), RUNS);
+    assert_eq!(second.down().await.unwrap(), [name]);
+    assert!(first.running(name).is_none());
+    assert_eq!(second.purge().await.unwrap(), []);
+    assert!(!directory.path().join("cluster").exists());
+    assert_eq!(second.purge().await.unwrap_err().kind, FailureKind::NotFound);
+}
+
+#[tokio::test]
+async fn a_node_that_ends_while_it_starts_is_named_with_its_last_message() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let launcher = launcher(&world, directory.path(), "echo 'error: no disk' >&2; exit 1");
+    let failure = launcher.up(shape(Some(1), Some(1))).await.unwrap_err();
+    let message = failure.message.strip_prefix("metadata-1").or(failure.message.strip_prefix("storage-1"));
+    assert_eq!(message, Some(" ended while it was starting; last log message: no disk"));
+    launcher.stop_started().await.unwrap();
+    assert!(launcher.running_nodes().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn another_shape_than_the_directorys_is_refused() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let launcher = launcher(&world, directory.path(), RUNS);
+    assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
+    assert!(!directory.path().join("cluster").exists());
+    launcher.layout.create().unwrap();
+    launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
+    let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();
+    assert!(failure.hint.is_some_and(|hint| hint.contains("use -m 1 -s 2")));
+    assert_eq!(launcher.up(shape(Some(1), Some(0))).await.unwrap_err().kind, FailureKind::Usage);
+}
+
+#[tokio::test]
+async fn a_directory_with_something_else_in_it_is_left_alone() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let launcher = launcher(&world, directory.path(), RUNS);
+    launcher.layout.create().unwrap();
+    let file = directory.path().join("cluster/thesis.tex");
+    std::fs::write(&file, "precious").unwrap();
+    assert_eq!(launcher.up(shape(None, None)).await.unwrap_err().kind, FailureKind::AlreadyExists);
+    assert_eq!(launcher.purge().await.unwrap_err().kind, FailureKind::NotFound);
+    // Deleting a cluster in this directory also keeps the user's file.
+    launcher.record().unwrap_err();
+    std::fs::remove_file(launcher.layout.lock()).unwrap();
+    let shape = Shape::new(1, 1).unwrap();
+    let record = ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
+    record.write(&launcher.layout.record()).unwrap();
+    launcher.purge().await.unwrap();
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
+}
+
+#[tokio::test]
+async fn destroying_ends_everything_at_once() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let launcher = launcher(&world, directory.path(), RUNS);
+    let name = start_one(&launcher);
+    let process = launcher.running(name).unwrap();
+    launcher.destroy();
+    assert!(!process.is_running());
+    assert!(!directory.path().join("cluster").exists());
+}

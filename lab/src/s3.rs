@@ -1,0 +1,71 @@
+//! A small S3 client for `s3 presign`, `bench s3` and the demo: Signature Version 4, and HTTP/1.1.
+//!
+//! Deliberately absent: TLS, virtual hosts and retries. Requests go only to gateways of local clusters; URLs can be signed
+//! for any gateway.
+
+mod connection;
+mod endpoint;
+mod signature;
+
+pub use connection::{Connection, Response};
+pub use endpoint::Endpoint;
+pub use signature::{Request, presign};
+
+use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessSecret};
+use serde::{Deserialize, Serialize};
+
+/// The region of a gateway whose settings name no other.
+pub const REGION: &str = "us-east-1";
+
+/// The id and the secret of an access key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Credentials {
+    /// The public part.
+    #[serde(rename = "access_key_id")]
+    pub id: AccessKeyId,
+    /// The secret part.
+    #[serde(rename = "secret_access_key")]
+    pub secret: AccessSecret,
+}
+
+impl From<AccessKey> for Credentials {
+    fn from(key: AccessKey) -> Credentials {
+        Credentials { id: key.info.id, secret: key.secret }
+    }
+}
+
+impl Credentials {
+    /// Returns lines for a shell that set the variables of the AWS command line and SDKs.
+    pub fn exports(&self, endpoint: &str) -> String {
+        let variables = [
+            ("AWS_ENDPOINT_URL", endpoint),
+            ("AWS_ACCESS_KEY_ID", self.id.as_str()),
+            ("AWS_SECRET_ACCESS_KEY", self.secret.reveal()),
+            // Some clients read only one of these two.
+            ("AWS_REGION", REGION),
+            ("AWS_DEFAULT_REGION", REGION),
+        ];
+        variables.map(|(name, value)| format!("export {name}={}\n", quoted(value))).concat()
+    }
+}
+
+/// Quotes a word for a POSIX shell, if that is necessary.
+fn quoted(word: &str) -> String {
+    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-./:=_".contains(&byte)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_does_not_interpret_a_secret() {
+        let credentials = Credentials { id: "key".parse().unwrap(), secret: "$(false)'`;*".parse().unwrap() };
+        let script = credentials.exports("http://[::1]:9000") + r#"echo "$AWS_ENDPOINT_URL $AWS_SECRET_ACCESS_KEY""#;
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        assert_eq!(output.stdout, b"http://[::1]:9000 $(false)'`;*\n");
+    }
+}

@@ -1,0 +1,58 @@
+//! The client file that `init`, `join` and `certs admin` write for the user who runs them.
+
+use crate::Notes;
+use crate::directory::host_in;
+use dfs_client::cluster::{ClusterFile, Pem};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, local_file};
+use dfs_core::id::ClusterId;
+use dfs_transport::address::HostAddress;
+use dfs_transport::identity::Identity;
+use dfs_transport::key::{OwnKey, certificates_pem};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+/// Checks that the file can be written. Creates its directory.
+pub fn prepare(path: &Path) -> Result<(), Failure> {
+    let directory = local_file::directory_of(path);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    let checked = created.and_then(|()| Ok(accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS)?));
+    checked.map_err(|cause| Failure::local_file("write to", directory, &cause))
+}
+
+/// Returns the failure for a file that is in the way.
+pub fn exists(path: &Path) -> Failure {
+    Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
+        .hint("choose another file with --client-file")
+}
+
+/// Writes a client file with mode 0600.
+pub fn write(
+    path: &Path,
+    cluster: ClusterId,
+    addresses: Vec<HostAddress>,
+    identity: &Identity,
+    key: OwnKey,
+) -> Result<(), Failure> {
+    let [ca, certificate, key] =
+        [certificates_pem([identity.root()]), identity.certificate_pem(), key.to_pem()].map(Pem::Text);
+    let file = ClusterFile { path: path.to_owned(), cluster: Some(cluster), addresses, ca, certificate, key };
+    let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let text = format!(
+        "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
+         # Commands renew its certificate and its addresses by themselves.\n{values}",
+        identity.peer().name,
+        identity.key_id()
+    );
+    local_file::replace(path, text.as_bytes(), 0o600)
+}
+
+/// Tells the cluster that the key of `client` was made on the machine with this directory, if that is one of its hosts and this user can see that.
+pub async fn record_host(client: &Client, machine: &Path, cluster: ClusterId, notes: Notes) {
+    let Some(host) = host_in(machine, cluster) else { return };
+    if let Err(error) = client.admin().set_key_host(&host).await {
+        notes.tell(format_args!("warning: this key will not end when the host {host} is removed: {error}"));
+    }
+}

@@ -1,0 +1,283 @@
+//! The directory of a machine, usually `/var/lib/dfs`.
+//!
+//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, and the data of a metadata node. A command writes
+//! `machine.toml` last, so the other files of an interrupted one have no effect.
+
+use super::file::{HEADING, MachineFile, MachineNode};
+use super::lock::LockFile;
+use super::privileges::{Owner, Privileges, user_name};
+use crate::Program;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_core::id::ClusterId;
+use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
+use dfs_transport::identity::Identity;
+use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::world::World;
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Where the packages put the directory.
+pub const DEFAULT: &str = "/var/lib/dfs";
+/// The user that the packages create.
+const SERVICE_USER: &str = "dfs";
+/// The name of the file that describes the machine.
+pub const FILE: &str = "machine.toml";
+/// The name of the key and the certificate of the host.
+pub const HOST: &str = "host";
+/// Exists while `init` has not finished.
+pub const INITIALISING: &str = "initialising";
+/// How long a command waits for the lock of the directory before it says so.
+const SILENT_WAIT: Duration = Duration::from_secs(2);
+
+/// The directory of a machine, and the program that has opened it.
+#[derive(Clone, Debug)]
+pub struct MachineDirectory {
+    path: PathBuf,
+    /// The ids with which the program works.
+    pub privileges: Privileges,
+    pub(crate) program: Program,
+}
+
+impl MachineDirectory {
+    /// Opens the directory of a machine that has joined, and continues as its owner. Call this before any thread starts.
+    pub fn open(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
+        match path.metadata() {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Err(not_joined(&path)),
+            Err(cause) => Err(Failure::local_file("read", &path, &cause)),
+            Ok(found) => MachineDirectory::enter(path, Owner { user: found.uid(), group: found.gid() }, program),
+        }
+    }
+
+    /// Like [`MachineDirectory::open`], and creates the directory if it does not exist.
+    pub fn create(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
+        let caller = Owner::of_process();
+        if !path.exists() {
+            let owner =
+                Owner::named(SERVICE_USER).filter(|_| caller.user == 0 && path == Path::new(DEFAULT)).unwrap_or(caller);
+            let create = |()| match DirBuilder::new().mode(0o700).create(&path) {
+                // Another command was faster.
+                Err(cause) if cause.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+                created => created.and_then(|()| chown(&path, Some(owner.user), Some(owner.group))),
+            };
+            fs::create_dir_all(local_file::directory_of(&path)).and_then(create).map_err(|cause| {
+                Failure::local_file("create directory", &path, &cause)
+                    .hint("run this as root, or choose another one with --dir")
+            })?;
+        }
+        MachineDirectory::open(path, program)
+    }
+
+    fn enter(path: PathBuf, owner: Owner, program: Program) -> Result<MachineDirectory, Failure> {
+        if ![0, owner.user].contains(&Owner::of_process().user) {
+            let message = format!("{} belongs to the user {}", path.display(), user_name(owner.user));
+            return Err(Failure::new(FailureKind::Denied, message)
+                .hint("run this as root, or choose another directory with --dir"));
+        }
+        Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program })
+    }
+
+    pub(crate) fn note(&self, text: impl Display) {
+        self.program.notes.tell(text);
+    }
+
+    /// Returns the path of the directory.
+    pub fn root(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the path of a file in the directory.
+    pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// Returns the data directory of a node.
+    pub fn data_of(&self, node: &MachineNode) -> Option<PathBuf> {
+        node.data.as_ref().map(|data| self.path(data))
+    }
+
+    /// Waits until no other command and no service changes the directory, and keeps them from it until the file is closed.
+    ///
+    /// The wait has no limit, because the caller may have changed the cluster already.
+    pub async fn lock(&self) -> Result<File, Failure> {
+        let lock = LockFile(self.path("lock"));
+        if let Ok(acquired) = timeout(SILENT_WAIT, lock.acquire()).await {
+            return acquired;
+        }
+        self.note(format_args!("waiting for another command that has locked {}", lock.0.display()));
+        lock.acquire().await
+    }
+
+    /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again. Fails if the machine has left its cluster since `known` was read.
+    pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(File, MachineFile), Failure> {
+        let (lock, file) = (self.lock().await?, self.read()?);
+        if !file.is_same_host(known) {
+            return Err(Failure::new(
+                FailureKind::Refused,
+                "this machine has left its cluster and joined again meanwhile",
+            )
+            .hint("see `dfs-cli disks list` before you repeat this command"));
+        }
+        Ok((lock, file))
+    }
+
+    /// Returns the lock that the service holds while it runs.
+    pub fn service_lock(&self) -> LockFile {
+        LockFile(self.path("service.lock"))
+    }
+
+    /// Returns the lock that a node holds while it runs. A gateway takes it when it has its port; any other node cannot start without it.
+    pub fn node_lock(&self, name: impl Display) -> LockFile {
+        LockFile(self.path(format!("{name}.lock")))
+    }
+
+    /// Reads `machine.toml`. Returns `None` if the machine is in no cluster.
+    pub fn find(&self) -> Result<Option<MachineFile>, Failure> {
+        let path = self.path(FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|cause| Failure::local_file("read", &path, &cause))?,
+        };
+        toml::from_str(&text).map(Some).map_err(|error| {
+            let line =
+                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().matches('\n').count() + 1;
+            Failure::new(FailureKind::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
+        })
+    }
+
+    /// Reads `machine.toml` of a machine that has joined.
+    pub fn read(&self) -> Result<MachineFile, Failure> {
+        self.check_initialised()?;
+        self.find()?.ok_or_else(|| not_joined(&self.path))
+    }
+
+    /// Fails while `init` has not finished.
+    pub fn check_initialised(&self) -> Result<(), Failure> {
+        if self.path(INITIALISING).exists() {
+            return Err(Failure::new(FailureKind::NotFound, "`dfs-cli init` has not finished on this machine")
+                .hint("run it again"));
+        }
+        Ok(())
+    }
+
+    /// Replaces `machine.toml` durably. The caller holds the lock.
+    pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
+        let text = toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        local_file::replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
+    }
+
+    /// Changes `machine.toml` under the lock. A change without effect needs no lock.
+    pub async fn update(&self, known: &MachineFile, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
+        let changed = |old: MachineFile| {
+            let mut new = old.clone();
+            change(&mut new);
+            (new != old).then_some(new)
+        };
+        if changed(self.read()?).is_none() {
+            return Ok(());
+        }
+        let (_lock, file) = self.lock_and_read(known).await?;
+        changed(file).map_or(Ok(()), |new| self.write(&new))
+    }
+
+    /// Removes the files of a machine that has left its cluster. Data stays.
+    pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
+        self.remove(FILE)?;
+        file.nodes.iter().try_for_each(|node| self.remove_identity(node.name))?;
+        self.remove_identity(HOST).and_then(|()| self.remove("ca.pem"))
+    }
+
+    /// Removes a file durably, if it exists.
+    pub fn remove(&self, name: &str) -> Result<(), Failure> {
+        match fs::remove_file(self.path(name)).and_then(|()| local_file::sync_directory(&self.path)) {
+            Err(cause) if cause.kind() != ErrorKind::NotFound => {
+                Err(Failure::local_file("remove", &self.path(name), &cause))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes the key, the certificate and the lock with this name.
+    pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
+        // The lock is last: it keeps a node from starting while it has a key.
+        ["key", "pem", "lock"].iter().try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
+    }
+
+    /// Reads the private key with this name. Returns `None` if there is none.
+    pub fn key(&self, name: impl Display) -> Result<Option<OwnKey>, Failure> {
+        read_key(&self.path(format!("{name}.key")))
+    }
+
+    /// Stores a private key under this name, with mode 0600.
+    pub fn write_key(&self, name: impl Display, key: OwnKey) -> Result<(), Failure> {
+        local_file::replace(&self.path(format!("{name}.key")), key.to_pem().as_bytes(), 0o600)
+    }
+
+    /// Writes certificates in DER to the file `NAME.pem`.
+    pub fn write_certificate(&self, name: impl Display, chain: &[Vec<u8>]) -> Result<(), Failure> {
+        local_file::replace(&self.path(format!("{name}.pem")), certificates_pem(chain).as_bytes(), 0o644)
+    }
+
+    /// Reads the key and the certificate with this name.
+    pub fn identity(&self, name: impl Display) -> Result<Identity, Failure> {
+        let [certificate, key] = ["pem", "key"].map(|kind| self.path(format!("{name}.{kind}")));
+        Identity::load(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
+            Failure::new(FailureKind::LocalFile, error)
+                .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
+        })
+    }
+
+    /// Creates a client with the identity of the host.
+    pub fn client(&self, world: &World, file: &MachineFile) -> Result<Client, Failure> {
+        self.client_of(HOST, world, file)
+    }
+
+    /// Creates a client with the identity of this name.
+    pub fn client_of(&self, name: impl Display, world: &World, file: &MachineFile) -> Result<Client, Failure> {
+        let settings = ClientSettings { cluster: Some(file.cluster), ..ClientSettings::default() };
+        Client::new(world, self.identity(name)?, file.metadata.clone(), settings)
+            .map_err(|error: ClientError| error.into())
+    }
+
+    /// Reads the settings of a node with `load`.
+    pub fn settings<T>(
+        &self,
+        (file, node): (&MachineFile, &MachineNode),
+        load: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
+    ) -> Result<T, Failure> {
+        let (path, text) = (self.path(FILE), file.settings_of(node).to_string());
+        let sources = Sources { file: Some(SettingsFile { path: &path, text: &text }), ..Sources::default() };
+        load(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
+    }
+}
+
+/// Reads a file with a private key. Returns `None` if it does not exist.
+pub fn read_key(path: &Path) -> Result<Option<OwnKey>, Failure> {
+    match fs::read_to_string(path) {
+        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+        Err(cause) => Err(Failure::local_file("read", path, &cause)),
+        Ok(text) => OwnKey::from_pem(&text).map(Some).ok_or_else(|| {
+            Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
+                .hint("move it away, and try again")
+        }),
+    }
+}
+
+/// Returns the name of the machine with this directory in `cluster`, if it has joined that one, as far as this user can see.
+pub fn host_in(directory: &Path, cluster: ClusterId) -> Option<String> {
+    let file: MachineFile = toml::from_str(&fs::read_to_string(directory.join(FILE)).ok()?).ok()?;
+    (file.cluster == cluster).then_some(file.name)
+}
+
+fn not_joined(path: &Path) -> Failure {
+    Failure::new(
+        FailureKind::NotFound,
+        format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
+    )
+    .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is lost, each data disk has a copy")
+}

@@ -1,0 +1,189 @@
+//! Lists, adds and removes the disks of a machine, with the identity of its host.
+
+use crate::directory::MachineDirectory;
+use crate::disk::NamedPath;
+use crate::enrolment::{Enrolment, Waivers};
+use crate::file::{MachineFile, MachineNode};
+use crate::probe::DiskCondition;
+use crate::retirement::retire;
+use crate::{network, original, probe, serve};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::words;
+use dfs_client::{Client, ClusterNodes};
+use dfs_core::id::{NodeName, Role};
+use dfs_transport::world::World;
+use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How long `list` waits for a disk.
+const DISK_WITHIN: Duration = Duration::from_secs(3);
+
+/// A node of this machine.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct DiskReport {
+    /// The name of the node, such as `storage-3`.
+    pub node: String,
+    /// Its data directory. A gateway has none.
+    pub directory: Option<PathBuf>,
+    /// Its UDP port, or the TCP port of a gateway.
+    pub port: u16,
+    /// Its state as in `nodes`, or `not in the cluster`. The cluster does not track gateways.
+    pub state: Option<String>,
+    /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of another node, `fails`, `no response` or
+    /// `unknown`. `doctor` has the details.
+    pub disk: Option<String>,
+    /// The size of its chunks.
+    pub used_bytes: Option<u64>,
+    /// The space that is left for chunks.
+    pub free_bytes: Option<u64>,
+}
+
+/// How the command line names a disk of this machine.
+#[derive(Clone, Debug)]
+pub enum DiskChoice {
+    /// By the name of its node.
+    Node(NodeName),
+    /// By its directory.
+    Directory(NamedPath),
+}
+
+impl From<OsString> for DiskChoice {
+    fn from(argument: OsString) -> DiskChoice {
+        let name = argument.to_str().and_then(|text| text.parse().ok());
+        name.map_or_else(|| DiskChoice::Directory(argument.into()), DiskChoice::Node)
+    }
+}
+
+impl DiskChoice {
+    /// Finds the node, if possible without touching a disk that may hang.
+    pub(crate) fn find<'f>(
+        &self,
+        directory: &MachineDirectory,
+        file: &'f MachineFile,
+    ) -> Result<&'f MachineNode, Failure> {
+        let nodes = || file.nodes.iter().filter(|node| node.data.is_some());
+        let with = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
+        let (found, given) = match self {
+            DiskChoice::Node(name) => (nodes().find(|node| node.name == *name), name.to_string()),
+            DiskChoice::Directory(named) => {
+                let path = named.path();
+                let found = with(std::path::absolute(path).ok()).or_else(|| with(path.canonicalize().ok()));
+                (found, path.display().to_string())
+            }
+        };
+        found.ok_or_else(|| {
+            Failure::new(FailureKind::NotFound, format_args!("{given} is no disk of this machine"))
+                .hint("see `dfs-cli disks list`")
+        })
+    }
+}
+
+/// Describes the nodes of a machine. Also returns the error if the cluster cannot be asked about them.
+pub async fn list(
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    client: &Client,
+) -> (Vec<DiskReport>, Option<Failure>) {
+    // The cluster learns only after many seconds that a disk hangs, and only if its node uses it.
+    let test = async |node| Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_WITHIN).await);
+    let admin = client.admin();
+    let (known, disks) = tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(test)));
+    let reports = file.nodes.iter().zip(disks).map(|(node, disk)| describe(directory, node, disk, known.as_ref().ok()));
+    (reports.collect(), known.err().map(Failure::from))
+}
+
+fn describe(
+    directory: &MachineDirectory,
+    node: &MachineNode,
+    disk: Option<DiskCondition>,
+    known: Option<&ClusterNodes>,
+) -> DiskReport {
+    let NodeName { role, id } = node.name;
+    let storage =
+        known.and_then(|known| known.storage.iter().find(|info| role == Role::Storage && info.address.node == id));
+    let member =
+        known.and_then(|known| known.metadata.iter().find(|info| role == Role::Metadata && info.address.node == id));
+    let member = member.map(|info| if info.responds() { words::member_role(info) } else { "silent" }.to_owned());
+    let state = storage.map(words::storage_state).or(member).unwrap_or_else(|| "not in the cluster".to_owned());
+    let load = storage.and_then(|info| info.load);
+    DiskReport {
+        node: node.name.to_string(),
+        directory: directory.data_of(node),
+        port: node.port,
+        state: (known.is_some() && role != Role::Gateway).then_some(state),
+        disk: disk.map(|disk| match disk {
+            DiskCondition::Works { .. } => "ok".to_owned(),
+            DiskCondition::Unlabelled => "no data".to_owned(),
+            DiskCondition::OfOtherNode(other) => format!("of {other}"),
+            DiskCondition::Fails(_) => "fails".to_owned(),
+            DiskCondition::Silent => "no response".to_owned(),
+            DiskCondition::Unknown(_) => "unknown".to_owned(),
+        }),
+        used_bytes: load.map(|load| load.chunk_bytes),
+        free_bytes: load.map(|load| load.available_bytes),
+    }
+}
+
+/// Adds a storage node for each of these directories that has none. Returns the machine, and false if all had one.
+pub async fn add(
+    world: &World,
+    directory: &MachineDirectory,
+    known: &MachineFile,
+    client: &Client,
+    data: &[NamedPath],
+    waivers: Waivers,
+) -> Result<(MachineFile, bool), Failure> {
+    let (_lock, file) = directory.lock_and_read(known).await?;
+    let mut enrolment = Enrolment::new(directory, file);
+    enrolment.add_disks(data, waivers.same_disk)?;
+    if enrolment.is_empty() {
+        return Ok((enrolment.file, false));
+    }
+    enrolment.check_nodes(client, waivers).await?;
+    Ok((enrolment.complete(world, client).await?, true))
+}
+
+/// How a node has left the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// All its chunks have their copies elsewhere, so its disk can be wiped.
+    Drained,
+    /// Another command had removed it. Its disk may have the only copies of chunks.
+    Earlier,
+    /// It has never registered, and cannot any more.
+    Unregistered,
+}
+
+/// Moves all data off a disk, and removes its node.
+pub async fn remove(
+    world: &World,
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    client: &Client,
+    disk: &DiskChoice,
+) -> Result<(NodeName, Removal), Failure> {
+    let node = disk.find(directory, file)?;
+    if node.name.role != Role::Storage {
+        return Err(Failure::new(FailureKind::Usage, format_args!("{} is no storage node", node.name))
+            .hint("`dfs-cli leave` removes it with its machine"));
+    }
+    original::check(file, node, &client.admin().nodes().await?)?;
+    let retirement = retire(world, directory, client, &[node]).await?;
+    let (_lock, mut file) = directory.lock_and_read(file).await?;
+    let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
+    directory.write(&file)?;
+    directory.remove_identity(node.name)?;
+    // If another command has removed the node, a new one may have its port.
+    let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
+    serve::wait_for_stop(directory, &removed, is_stopped).await?;
+    let removal = match retirement.drained.contains(&node.name) {
+        true => Removal::Drained,
+        false if retirement.locks.is_empty() => Removal::Earlier,
+        false => Removal::Unregistered,
+    };
+    Ok((node.name, removal))
+}

@@ -1,0 +1,66 @@
+//! Checks a machine and its way to the cluster. It changes nothing, and each finding comes with its fix.
+
+mod cluster;
+mod disk;
+mod gateway;
+mod nodes;
+mod system;
+
+pub use cluster::{check_client, check_machine};
+pub use disk::check as check_disk;
+pub use system::check as check_system;
+
+use dfs_client::failure::Failure;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::fmt::Display;
+
+const SEE_LOG: &str = "see the log: journalctl -u dfs";
+
+/// The fix for a revoked key of this machine.
+const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --force`; otherwise stop the service, move the revoked .key files \
+    out of its directory, and run `dfs-cli certs renew --recovery-key FILE`";
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CheckResult {
+    /// Nothing needs to be done.
+    Ok,
+    /// It works, but slowly or not for everything.
+    Warning,
+    /// Something does not work.
+    Problem,
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Finding {
+    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `disk`, `certificate`, `cluster`, `nodes`, `ports out`,
+    /// `ports in`, `mtu` or `clock`.
+    pub check: &'static str,
+    /// How bad it is.
+    pub result: CheckResult,
+    /// What was found, in one line.
+    pub text: String,
+    /// What to do, unless nothing is wrong.
+    pub fix: Option<String>,
+}
+
+impl Finding {
+    fn ok(check: &'static str, text: impl Display) -> Finding {
+        Finding { check, result: CheckResult::Ok, text: text.to_string(), fix: None }
+    }
+
+    fn warning(check: &'static str, text: impl Display, fix: impl Display) -> Finding {
+        Finding { result: CheckResult::Warning, fix: Some(fix.to_string()), ..Finding::ok(check, text) }
+    }
+
+    fn problem(check: &'static str, text: impl Display, fix: impl Display) -> Finding {
+        Finding { result: CheckResult::Problem, ..Finding::warning(check, text, fix) }
+    }
+
+    fn failure(check: &'static str, failure: Failure) -> Finding {
+        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.to_owned()))
+    }
+}

@@ -1,0 +1,65 @@
+//! The check of a gateway of this machine. The cluster does not track gateways.
+
+use super::{Finding, REPLACE_KEYS, SEE_LOG};
+use crate::directory::MachineDirectory;
+use crate::file::{MachineFile, MachineNode};
+use dfs_client::ClientError;
+use dfs_client::failure::{Failure, plain};
+use dfs_core::refusal::Refusal;
+use dfs_nodes::settings::GatewaySettings;
+use dfs_transport::world::World;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The time for each step. The health check of a gateway waits up to 2 s for the cluster.
+const STEP_WITHIN: Duration = Duration::from_secs(5);
+const HEALTH_REQUEST: &[u8] = b"HEAD /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+const HEALTHY: &[u8] = b"HTTP/1.1 200";
+
+/// Checks that the cluster accepts the key of the gateway, that the gateway has its port, and that it responds.
+pub async fn check(
+    world: &World,
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    node: &MachineNode,
+) -> Result<Finding, Failure> {
+    let GatewaySettings { listen, tls, .. } = directory.settings((file, node), GatewaySettings::load)?;
+    let (name, client) = (node.name, directory.client_of(node.name, world, file)?);
+    let leadership = timeout(STEP_WITHIN, client.admin().who_leads()).await;
+    client.close().await;
+    if let Ok(Err(ClientError::Refused(Refusal::Revoked))) = leadership {
+        return Ok(Finding::problem("nodes", format_args!("the cluster has revoked {name}.key"), REPLACE_KEYS));
+    }
+    let problem = |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
+    Ok(match step(TcpStream::connect(listen)).await {
+        Err(cause) => problem(&plain(&cause)),
+        Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
+            "nodes",
+            format_args!("{name} does not serve {listen}, although a program listens there"),
+            format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
+        ),
+        Ok(stream) => match step(ask_health(stream)).await {
+            // With HTTPS, the response is a TLS alert. It shows only that the process works.
+            Ok(response) if response == HEALTHY || tls.is_some() => {
+                Finding::ok("nodes", format_args!("{name} responds at {listen}"))
+            }
+            Ok(_) => problem("it reaches no metadata leader"),
+            Err(cause) => problem(&format!("no response: {}", plain(&cause))),
+        },
+    })
+}
+
+async fn step<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(STEP_WITHIN, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+/// Returns the start of the response.
+async fn ask_health(mut stream: TcpStream) -> io::Result<Vec<u8>> {
+    let mut response = Vec::new();
+    stream.write_all(HEALTH_REQUEST).await?;
+    stream.take(HEALTHY.len() as u64).read_to_end(&mut response).await?;
+    Ok(response)
+}

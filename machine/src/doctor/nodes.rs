@@ -1,0 +1,96 @@
+//! The checks of the nodes: whether those of this machine work, and which others cannot be tried.
+
+use super::{Finding, SEE_LOG};
+use dfs_client::failure::Failure;
+use dfs_client::report::words::{member_role, names, storage_state};
+use dfs_client::{ClientError, ClusterNodes};
+use dfs_core::id::{NodeName, Role};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::Health;
+
+/// Judges the leader's list of nodes. `own` are the metadata and storage nodes of this machine.
+pub fn check(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec<Finding> {
+    let known = match listed {
+        Ok(known) => known,
+        Err(error) => {
+            let lacks_right = matches!(error, ClientError::Refused(Refusal::NotObserver { .. }));
+            let Failure { message, hint, .. } = error.into();
+            let finding = if lacks_right { Finding::warning } else { Finding::problem };
+            let fix = hint.unwrap_or_else(|| "see `dfs-cli status`".to_owned());
+            return vec![finding("nodes", format!("the storage nodes were not checked: {message}"), fix)];
+        }
+    };
+    let mut findings: Vec<Finding> = own.iter().filter_map(|node| fault(&known, *node)).collect();
+    if findings.is_empty() && !own.is_empty() {
+        findings.push(Finding::ok("nodes", format_args!("the leader has contact with {}", names(own))));
+    }
+    let down = known.storage.iter().filter(|info| info.health != Health::Alive);
+    let down: Vec<_> =
+        down.map(|info| NodeName::storage(info.address.node)).filter(|node| !own.contains(node)).collect();
+    if !down.is_empty() {
+        let text = format!("not alive, and so not checked: {}", names(&down));
+        findings.push(Finding::warning("nodes", text, "see `dfs-cli status`"));
+    }
+    findings
+}
+
+/// Returns what is wrong with a node of this machine.
+fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
+    let problem = |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
+    let warning =
+        |state: &str| Some(Finding::warning("nodes", format_args!("{node}: {state}"), "see `dfs-cli status`"));
+    if node.role == Role::Metadata {
+        return match known.metadata.iter().find(|info| info.address.node == node.id) {
+            None => problem("not in the cluster"),
+            Some(info) if !info.responds() => problem("silent"),
+            Some(info) if info.differs => problem("diverged"),
+            Some(info) if let Some(fault) = info.fault => problem(fault.word()),
+            Some(info) if !info.votes => warning(member_role(info)),
+            Some(_) => None,
+        };
+    }
+    let Some(info) = known.storage.iter().find(|info| info.address.node == node.id) else {
+        return problem("not in the cluster");
+    };
+    let is_impaired = info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
+    match info.health {
+        Health::Alive if !is_impaired && !info.slow => None,
+        Health::Alive | Health::Unknown if !is_impaired => warning(&storage_state(info)),
+        _ => problem(&storage_state(info)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::CheckResult::{self, Problem, Warning};
+    use super::*;
+    use dfs_client::sample::storage_node;
+    use dfs_core::id::NodeId;
+    use dfs_core::wire::metadata::StorageNodeInfo;
+
+    fn results(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec<CheckResult> {
+        check(listed, own).iter().map(|finding| finding.result).collect()
+    }
+
+    #[test]
+    fn only_a_missing_right_excuses_a_missing_list() {
+        assert_eq!(results(Err(ClientError::Refused(Refusal::NotObserver { user: "a".into() })), &[]), [Warning]);
+        assert_eq!(results(Err(ClientError::Refused(Refusal::Overloaded)), &[]), [Problem]);
+    }
+
+    #[test]
+    fn a_node_that_is_not_alive_is_never_passed_over() {
+        let with = |health| {
+            Ok(ClusterNodes { metadata: Vec::new(), storage: vec![StorageNodeInfo { health, ..storage_node(1) }] })
+        };
+        let own = [NodeName::storage(NodeId(1))];
+        assert_eq!(results(with(Health::Alive), &own), [CheckResult::Ok]);
+        assert_eq!(results(with(Health::Unknown), &own), [Warning]);
+        assert_eq!(results(with(Health::Dead), &own), [Problem]);
+        assert_eq!(results(with(Health::Dead), &[]), [Warning]);
+        assert_eq!(
+            results(with(Health::Alive), &[NodeName::storage(NodeId(2)), NodeName::metadata(NodeId(1))]),
+            [Problem; 2]
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! The checks of the kernel and the limits.
+
+use super::Finding;
+use dfs_client::failure::plain;
+use dfs_core::unit::ByteCount;
+use dfs_transport::world::production::SOCKET_BUFFER_BYTES;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, getsockopt, setsockopt, socket, sockopt};
+use rustix::process::{Resource, geteuid, getrlimit};
+use std::fs::File;
+use std::os::fd::OwnedFd;
+
+/// The number of open files that the unit of the packages allows at least. A storage node keeps its segments open, and a gateway its connections.
+const OPEN_FILES_MIN: u64 = 65_536;
+
+/// Checks the buffers and the offloading of UDP, the limit of open files, and FUSE.
+pub fn check() -> [Finding; 4] {
+    let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).ok();
+    [buffers(socket.as_ref()), offload(socket.as_ref()), limits(getrlimit(Resource::Nofile).maximum), fuse()]
+}
+
+fn buffers(socket: Option<&OwnedFd>) -> Finding {
+    let granted = |socket: &OwnedFd| {
+        setsockopt(socket, sockopt::RcvBuf, &SOCKET_BUFFER_BYTES).ok()?;
+        setsockopt(socket, sockopt::SndBuf, &SOCKET_BUFFER_BYTES).ok()?;
+        // Linux reports twice the size that it has granted.
+        Some(getsockopt(socket, sockopt::RcvBuf).ok()?.min(getsockopt(socket, sockopt::SndBuf).ok()?) / 2)
+    };
+    let bytes = socket.and_then(granted).unwrap_or(0);
+    let text = format!("a socket gets buffers of {}", ByteCount(bytes as u64));
+    if bytes >= SOCKET_BUFFER_BYTES {
+        return Finding::ok("buffers", text);
+    }
+    let fix = format!("sysctl -w net.core.rmem_max={SOCKET_BUFFER_BYTES} net.core.wmem_max={SOCKET_BUFFER_BYTES}");
+    Finding::warning("buffers", format_args!("{text}, so fast transfers lose packets"), fix)
+}
+
+fn offload(socket: Option<&OwnedFd>) -> Finding {
+    let has_both = socket.is_some_and(|socket| {
+        setsockopt(socket, sockopt::UdpGsoSegment, &1200).is_ok()
+            && setsockopt(socket, sockopt::UdpGroSegment, &true).is_ok()
+    });
+    match has_both {
+        true => Finding::ok("offload", "the kernel sends and receives UDP in batches (GSO and GRO)"),
+        false => Finding::warning(
+            "offload",
+            "the kernel lacks GSO or GRO for UDP, so transfers need more CPU time",
+            "use Linux 5.0 or later",
+        ),
+    }
+}
+
+fn limits(open_files: Option<u64>) -> Finding {
+    match open_files {
+        Some(files) if files < OPEN_FILES_MIN => Finding::warning(
+            "limits",
+            format_args!("a process of this shell may open only {files} files"),
+            format_args!("run nodes with the packaged unit, or after: ulimit -n {OPEN_FILES_MIN}"),
+        ),
+        Some(files) => Finding::ok("limits", format_args!("a process may open {files} files")),
+        None => Finding::ok("limits", "a process may open any number of files"),
+    }
+}
+
+fn fuse() -> Finding {
+    let paths = std::env::var_os("PATH").unwrap_or_default();
+    let has_helper = std::env::split_paths(&paths).any(|directory| directory.join("fusermount3").exists());
+    match File::options().read(true).write(true).open("/dev/fuse") {
+        Err(cause) => Finding::warning(
+            "fuse",
+            format_args!("`dfs-cli mount` cannot open /dev/fuse: {}", plain(&cause)),
+            "run `modprobe fuse`; give a container the device",
+        ),
+        Ok(_) if !has_helper && !geteuid().is_root() => {
+            Finding::warning("fuse", "only root can mount, because fusermount3 is missing", "install the package fuse3")
+        }
+        Ok(_) => Finding::ok("fuse", "`dfs-cli mount` can use FUSE"),
+    }
+}

@@ -1,0 +1,294 @@
+//! Adds nodes to a machine, for `init`, `join` and `disks add`: checks, draws keys, gets their certificates, and writes the files.
+//!
+//! The keys are stored before they are sent, as `joining-ROLE-N.key`. So a command that is interrupted and repeated sends the same ones, and gets
+//! the same numbers without using up its invitation.
+
+use super::directory::{HOST, MachineDirectory};
+use super::disk::{NamedPath, NewDirectory};
+use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
+use super::network;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError};
+use dfs_core::id::{ClusterId, Role};
+use dfs_core::limit::JOINED_NODES_MAX;
+use dfs_core::location::Location;
+use dfs_core::refusal::Refusal;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::Joined;
+use dfs_transport::address::HostAddress;
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+/// The options that describe a machine when it first joins.
+#[derive(Clone, Debug)]
+pub struct HostOptions {
+    /// Address at which others reach this machine.
+    pub address: Option<IpAddr>,
+    /// UDP port for a metadata node; each disk gets one of the next.
+    pub port: Option<u16>,
+    /// Name of this machine in the cluster.
+    pub name: Option<String>,
+    /// Zone of this machine, such as a room or a site; copies are spread over zones first.
+    pub zone: Option<String>,
+    /// Rack of this machine in its zone.
+    pub rack: Option<String>,
+    /// Space to keep free on each disk.
+    pub reserve_bytes: Option<ByteCount>,
+}
+
+/// Which checks of new nodes are skipped.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Waivers {
+    /// Several directories may be on one disk.
+    pub same_disk: bool,
+    /// The metadata leader need not reach the new ports.
+    pub closed_ports: bool,
+}
+
+/// Checks the name of a host, a rack or a zone.
+pub fn domain_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && Location::is_name(text);
+    is_valid.then(|| text.to_owned()).ok_or("a name has up to 63 letters, digits and -_.:")
+}
+
+impl HostOptions {
+    /// Describes a new machine without nodes. `peer` is a metadata node of the cluster.
+    pub async fn describe(
+        &self,
+        cluster: ClusterId,
+        metadata: Vec<HostAddress>,
+        peer: Option<SocketAddr>,
+    ) -> Result<MachineFile, Failure> {
+        let address = match self.address {
+            Some(address) if address.is_unspecified() || address.is_multicast() => {
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    format_args!("others cannot reach this machine at {address}"),
+                )
+                .hint("give --address an address of its own"));
+            }
+            Some(address) => address,
+            None => network::own_address(peer).await?,
+        };
+        let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
+        let reserve = self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
+        Ok(MachineFile {
+            cluster,
+            id: 0,
+            name: self.name.clone().or_else(host_name).unwrap_or_else(|| HOST.to_owned()),
+            zone: self.zone.clone().unwrap_or_default(),
+            rack: self.rack.clone().unwrap_or_default(),
+            address,
+            listen: network::listen_address(address).await,
+            port: self.port.unwrap_or(network::PORT_DEFAULT),
+            metadata,
+            nodes: Vec::new(),
+            settings: RoleTables { storage: reserve.into_iter().collect(), ..RoleTables::default() },
+        })
+    }
+
+    /// Fails if an option contradicts how the machine has joined.
+    pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
+        let options = [
+            ("--address", self.address.is_some_and(|address| address != file.address)),
+            ("--port", self.port.is_some_and(|port| port != file.port)),
+            ("--name", self.name.as_ref().is_some_and(|name| !file.name.starts_with(name))),
+            ("--zone", self.zone.as_ref().is_some_and(|zone| *zone != file.zone)),
+            ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
+            ("--reserve-bytes", self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve())),
+        ];
+        let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
+        Err(Failure::new(FailureKind::Usage, format_args!("this machine has joined with another {option}"))
+            .hint("leave the option out; machine.toml has the present value"))
+    }
+}
+
+/// A node that has no number yet.
+#[derive(Clone, Debug)]
+struct NewNode {
+    role: Role,
+    port: u16,
+    /// The directory of a storage node.
+    disk: Option<NewDirectory>,
+}
+
+/// The nodes that a command adds to a machine. Nothing is changed before [`Enrolment::complete`].
+pub(crate) struct Enrolment<'d> {
+    directory: &'d MachineDirectory,
+    pub file: MachineFile,
+    nodes: Vec<NewNode>,
+    /// Passed on when the nodes were added.
+    warnings: Vec<String>,
+}
+
+impl<'d> Enrolment<'d> {
+    pub fn new(directory: &'d MachineDirectory, file: MachineFile) -> Enrolment<'d> {
+        Enrolment { directory, file, nodes: Vec::new(), warnings: Vec::new() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// Adds a metadata node or a gateway.
+    pub fn add(&mut self, role: Role, port: u16) {
+        self.nodes.push(NewNode { role, port, disk: None });
+    }
+
+    /// Adds a storage node for each of these directories that has none yet.
+    pub fn add_disks(&mut self, paths: &[NamedPath], same_disk: bool) -> Result<(), Failure> {
+        let privileges = self.directory.privileges;
+        let present: Vec<PathBuf> =
+            self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
+        let mut new = paths.iter().map(|path| NewDirectory::named(path, privileges)).collect::<Result<Vec<_>, _>>()?;
+        new.retain(|disk| present.iter().all(|path| path != disk.path()));
+        if new.len() >= JOINED_NODES_MAX {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
+            ));
+        }
+        for (place, disk) in new.iter().enumerate() {
+            disk.check_empty()?;
+            disk.check_apart(&new[..place], &present, same_disk)?;
+            self.warnings.extend(disk.check_space(self.file.reserve())?);
+        }
+        let taken: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
+        let free = (self.file.port + 1..=u16::MAX).filter(|port| !taken.contains(port));
+        self.nodes.extend(new.into_iter().zip(free).map(|(disk, port)| NewNode {
+            role: Role::Storage,
+            port,
+            disk: Some(disk),
+        }));
+        Ok(())
+    }
+
+    fn udp_ports(&self) -> Vec<(Role, u16)> {
+        self.nodes.iter().filter(|node| node.role != Role::Gateway).map(|node| (node.role, node.port)).collect()
+    }
+
+    /// Checks that no other program has the ports.
+    pub async fn check_free(&self) -> Result<(), Failure> {
+        for (_, port) in self.udp_ports() {
+            network::bind(&self.file, port).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the new nodes can run: their ports are free, this build has the format level of the cluster, and the metadata leader
+    /// can reach them.
+    pub async fn check_nodes(&self, client: &Client, waivers: Waivers) -> Result<(), Failure> {
+        self.check_free().await?;
+        // A gateway is a client, and those of the release before keep working.
+        if !self.udp_ports().is_empty() {
+            let level = client.joining().probe(Vec::new()).await?.level;
+            let unfit =
+                |error| Failure::new(FailureKind::Refused, format_args!("cannot add nodes to the cluster: {error}"));
+            self.directory.program.build.levels.check(level).map_err(unfit)?;
+        }
+        if waivers.closed_ports {
+            return Ok(());
+        }
+        let closed = network::closed_ports(client, &self.file, &self.udp_ports()).await?;
+        if closed.is_empty() {
+            return Ok(());
+        }
+        let (ports, address) = (network::port_list(closed), self.file.address);
+        Err(Failure::new(FailureKind::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
+            .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
+    }
+
+    /// Returns the name under which the key of a new node is stored until it has a number.
+    pub fn pending_name(role: Role, place: usize) -> String {
+        format!("joining-{role}-{}", place + 1)
+    }
+
+    /// Returns the stored key with this name, or stores a new one and adds its name to `drawn`.
+    fn key(&self, world: &World, name: String, drawn: &mut Vec<String>) -> Result<OwnKey, Failure> {
+        // An earlier command may have ended just before it removed the copy of a node's key.
+        let is_used =
+            |key| self.file.nodes.iter().any(|node| self.directory.key(node.name).is_ok_and(|own| own == Some(key)));
+        if let Some(key) = self.directory.key(&name)?.filter(|key| !is_used(*key)) {
+            return Ok(key);
+        }
+        let key = OwnKey::generate(world);
+        self.directory.write_key(&name, key)?;
+        drawn.push(name);
+        Ok(key)
+    }
+
+    /// Returns the names under which the keys of the new nodes are stored.
+    fn pending_names(&self) -> Vec<String> {
+        let name = |(place, node): (usize, &NewNode)| {
+            Enrolment::pending_name(
+                node.role,
+                self.nodes[..place].iter().filter(|other| other.role == node.role).count(),
+            )
+        };
+        self.nodes.iter().enumerate().map(name).collect()
+    }
+
+    /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
+    async fn send_keys(&self, world: &World, client: &Client) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
+        let mut may_start_again = self.directory.find()?.is_none();
+        loop {
+            let (mut drawn, mut keys) = (Vec::new(), Vec::new());
+            let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
+            for (node, name) in self.nodes.iter().zip(self.pending_names()) {
+                keys.push((node.role, self.key(world, name, &mut drawn)?));
+            }
+            match client.joining().join(host_key, &self.file.name, &keys).await {
+                // An administrator has removed the host that an interrupted command has left.
+                Err(ClientError::Refused(Refusal::Revoked)) if may_start_again => {
+                    may_start_again = false;
+                    self.directory.remove_identity(HOST)?;
+                    self.pending_names().iter().try_for_each(|name| self.directory.remove_identity(name))?;
+                }
+                // After any other error, the cluster may have the keys.
+                Err(error @ ClientError::Refused(Refusal::Join(_))) => {
+                    drawn.iter().for_each(|name| drop(self.directory.remove_identity(name)));
+                    return Err(error.into());
+                }
+                joined => return Ok((joined?, keys)),
+            }
+        }
+    }
+
+    /// Gets the certificates through `client`, and writes all files. Returns the machine with its new nodes.
+    pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
+        let ((joined, keys), pending) = (self.send_keys(world, client).await?, self.pending_names());
+        let Enrolment { directory, mut file, nodes, warnings } = self;
+        let invalid = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
+        let (host, chain) = &joined.certificates[0];
+        (file.id, file.name) = (host.name.parse().map_err(|_| invalid())?, host.host.clone().ok_or_else(invalid)?);
+        file.cluster = joined.cluster;
+        file.set_members(&joined.members);
+        directory.write_certificate("ca", &[client.joining().credentials().root().to_vec()])?;
+        directory.write_certificate(HOST, chain)?;
+        for ((node, (_, key)), (holder, chain)) in nodes.into_iter().zip(keys).zip(&joined.certificates[1..]) {
+            let name = holder.node().filter(|name| name.role == node.role).ok_or_else(invalid)?;
+            directory.write_key(name, key)?;
+            directory.write_certificate(name, chain)?;
+            let (data, disk) = match node.disk {
+                Some(disk) => Some((disk.path().to_owned(), disk)),
+                None if node.role == Role::Metadata => {
+                    let disk = NewDirectory::of_service(&directory.path(name.to_string()), directory.privileges)?;
+                    Some((name.to_string().into(), disk))
+                }
+                None => None,
+            }
+            .unzip();
+            let node = MachineNode { name, port: node.port, data, replacements: 0 };
+            if let Some(disk) = disk {
+                disk.prepare(file.label_of(&node))?;
+            }
+            file.nodes.push(node);
+        }
+        directory.write(&file)?;
+        pending.iter().try_for_each(|name| directory.remove_identity(name))?;
+        warnings.iter().for_each(|warning| directory.note(format_args!("warning: {warning}")));
+        Ok(file)
+    }
+}

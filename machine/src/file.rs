@@ -1,0 +1,200 @@
+//! `machine.toml`: which nodes a machine runs. It has no secret, and with the recovery key it is enough to restore the machine's directory.
+
+use super::label::DiskLabel;
+use dfs_core::id::{ClusterId, NodeName, Role};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::NodeAddress;
+use dfs_transport::address::HostAddress;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+/// The setting for the space that a storage node keeps free.
+pub const RESERVE: &str = "reserve_bytes";
+/// The first lines of the file.
+pub const HEADING: &str = "\
+# What `dfs-cli serve` runs on this machine. `dfs-cli disks` changes the nodes.
+# You can add the settings of `dfs-cli node --help` to the tables `settings.metadata`, `settings.storage` and `settings.gateway`, and change
+# zone and rack. They apply when the service restarts. Other comments are not kept.
+
+";
+
+/// The contents of `machine.toml`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MachineFile {
+    /// The cluster that the machine has joined.
+    #[serde(with = "text")]
+    pub cluster: ClusterId,
+    /// The number of the host, which its certificate has.
+    pub id: u64,
+    /// The name of the host. No other one in the cluster has it.
+    pub name: String,
+    /// Its zone; may be empty.
+    #[serde(default)]
+    pub zone: String,
+    /// Its rack; may be empty.
+    #[serde(default)]
+    pub rack: String,
+    /// The address at which others reach the nodes.
+    pub address: IpAddr,
+    /// The address to which they bind. It differs behind NAT.
+    pub listen: IpAddr,
+    /// The port for a metadata node. Storage nodes have those after it.
+    pub port: u16,
+    /// The addresses of the metadata nodes. `serve` keeps them up to date.
+    pub metadata: Vec<HostAddress>,
+    /// What the service runs.
+    #[serde(default)]
+    pub nodes: Vec<MachineNode>,
+    /// The settings of these nodes.
+    #[serde(default)]
+    pub settings: RoleTables,
+}
+
+/// One child process of the service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MachineNode {
+    /// The role and the number.
+    #[serde(with = "text")]
+    pub name: NodeName,
+    /// UDP for a node, TCP for a gateway.
+    pub port: u16,
+    /// The data directory; absent for a gateway. A relative path starts at the machine's directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<PathBuf>,
+    /// How often its disk was replaced. A change makes the service restart the node at once.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub replacements: u32,
+}
+
+/// Settings for all nodes of a role. They override those that follow from the other fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RoleTables {
+    /// For the metadata node.
+    pub metadata: toml::Table,
+    /// For each storage node.
+    pub storage: toml::Table,
+    /// For the gateway.
+    pub gateway: toml::Table,
+}
+
+impl MachineFile {
+    /// Returns false if the machine has left its cluster and joined again between the two versions of the file.
+    pub fn is_same_host(&self, other: &MachineFile) -> bool {
+        (self.cluster, self.id) == (other.cluster, other.id)
+    }
+
+    /// Returns the nodes that have this role.
+    pub fn nodes_of(&self, role: Role) -> impl Iterator<Item = &MachineNode> {
+        self.nodes.iter().filter(move |node| node.name.role == role)
+    }
+
+    /// Returns the address at which others reach a node.
+    pub fn address_of(&self, node: &MachineNode) -> SocketAddr {
+        (self.address, node.port).into()
+    }
+
+    /// Returns the label that the data directory of a node must have.
+    pub fn label_of(&self, node: &MachineNode) -> DiskLabel {
+        DiskLabel { node: node.name, cluster: self.cluster }
+    }
+
+    /// Returns the space that the storage nodes keep free, if it is set and valid.
+    pub fn reserve(&self) -> Option<ByteCount> {
+        let value = self.settings.storage.get(RESERVE)?;
+        value.as_str().map_or_else(|| value.to_string(), str::to_owned).trim().parse().ok()
+    }
+
+    /// Replaces the IP addresses of metadata nodes by these. Host names stay.
+    pub fn set_members(&mut self, members: &[NodeAddress]) {
+        self.metadata.retain(|address| matches!(address, HostAddress::Name { .. }));
+        self.metadata.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+    }
+
+    /// Returns the settings of a node as a settings file in the machine's directory would have them.
+    pub fn settings_of(&self, node: &MachineNode) -> toml::Table {
+        let mut table = toml::Table::new();
+        let mut set = |key: &str, value: String| table.insert(key.to_owned(), value.into());
+        set("node", node.name.id.to_string());
+        set("listen", SocketAddr::new(self.listen, node.port).to_string());
+        set("ca", "ca.pem".to_owned());
+        set("certificate", format!("{}.pem", node.name));
+        set("key", format!("{}.key", node.name));
+        set("metadata", self.metadata.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        if let Some(data) = &node.data {
+            set("data", data.display().to_string());
+            set("advertise", self.address_of(node).to_string());
+        }
+        let own = match node.name.role {
+            Role::Metadata => &self.settings.metadata,
+            Role::Storage => {
+                let location = [("zone", &self.zone), ("rack", &self.rack), ("host", &self.name)];
+                location
+                    .into_iter()
+                    .filter(|(_, name)| !name.is_empty())
+                    .for_each(|(key, name)| drop(set(key, name.clone())));
+                &self.settings.storage
+            }
+            _ => &self.settings.gateway,
+        };
+        table.extend(own.clone());
+        // The nodes of a role cannot share a port. A gateway needs its own TCP port for S3.
+        if let Some(metrics) = table.get_mut("metrics_listen").filter(|_| node.name.role != Role::Gateway)
+            && let Some(address) = metrics.as_str().and_then(|text| text.parse().ok())
+        {
+            *metrics = SocketAddr::new(address, node.port).to_string().into();
+        }
+        table
+    }
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// For `#[serde(with)]`: a value in its text form.
+pub(super) mod text {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    pub fn serialize<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(value)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<T, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_nodes::settings::{GatewaySettings, MetricsListen, NodeSettings, SettingsFile, Sources};
+    use std::path::Path;
+
+    #[test]
+    fn the_example_gives_each_node_valid_settings() {
+        let file: MachineFile = toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap();
+        assert_eq!(toml::from_str(&toml::to_string(&file).unwrap()).ok().as_ref(), Some(&file));
+        for node in &file.nodes {
+            let text = file.settings_of(node).to_string();
+            let sources = Sources {
+                file: Some(SettingsFile { path: Path::new("/m/machine.toml"), text: &text }),
+                ..Sources::default()
+            };
+            if node.name.role == Role::Gateway {
+                assert_eq!(GatewaySettings::load(&sources).unwrap().listen, "0.0.0.0:9000".parse().unwrap());
+                continue;
+            }
+            let settings = NodeSettings::load(node.name.role, &sources).unwrap();
+            assert_eq!((settings.name(), settings.advertise), (node.name, Some(file.address_of(node))));
+            assert_eq!(settings.metrics_listen, MetricsListen::At(file.address_of(node)));
+            assert_eq!(settings.data, Path::new("/m").join(node.data.as_ref().unwrap()));
+            assert_eq!(settings.location.to_string(), if node.name.role == Role::Storage { "east/oak" } else { "" });
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Creates a cluster of one machine.
+//!
+//! It runs the first metadata node for a moment, gives it an issuer, and joins this machine like any other. The file `initialising` exists
+//! meanwhile. It keeps the service from starting, so a repeated `init` can discard what an interrupted one has left.
+
+use crate::directory::{HOST, INITIALISING, MachineDirectory};
+use crate::disk::NamedPath;
+use crate::enrolment::{Enrolment, HostOptions};
+use crate::file::{MachineFile, MachineNode};
+use crate::node::environment::with_node;
+use crate::recovery_key::RecoveryKey;
+use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{ClientSettings, Identity, local_file};
+use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
+use dfs_core::settings::ClusterSettings;
+use dfs_core::wire::metadata::InvitedRole;
+use dfs_nodes::InitialiseCluster;
+use dfs_nodes::settings::NodeSettings;
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const FIRST: NodeName = NodeName { role: Role::Metadata, id: NodeId(1) };
+/// The validity of the invitation with which this machine joins.
+const INVITATION_TIME: Duration = Duration::from_secs(60);
+
+/// What a new cluster is made of.
+#[derive(Debug)]
+pub struct Founding {
+    /// One empty directory on each disk.
+    pub data: Vec<NamedPath>,
+    /// True if several of them may be on one disk.
+    pub same_disk: bool,
+    /// The machine.
+    pub host: HostOptions,
+    /// Where the root key is written.
+    pub recovery_key: PathBuf,
+    /// The name of the first administrator.
+    pub admin: String,
+    /// Where the client file of that administrator is written.
+    pub client_file: PathBuf,
+}
+
+impl Founding {
+    /// Creates the cluster. Returns the machine, and the identity of the administrator.
+    pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<(MachineFile, Identity), Failure> {
+        let _lock = directory.lock().await?;
+        // The marker has the certificate of the root, by which the files of the interrupted run are known.
+        let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
+        if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
+            let message = format!("{} belongs to a cluster already", directory.root().display());
+            return Err(Failure::new(FailureKind::AlreadyExists, message)
+                .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
+        }
+        let root = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
+        let mut enrolment = Enrolment::new(directory, self.host.describe(ClusterId(0), Vec::new(), None).await?);
+        enrolment.add(Role::Metadata, enrolment.file.port);
+        enrolment.add_disks(&self.data, self.same_disk)?;
+        enrolment.check_free().await?;
+
+        local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
+        directory.privileges.as_caller(|| root.write(&self.recovery_key)).inspect_err(|_| {
+            interrupted.is_none().then(|| directory.remove(INITIALISING));
+        })?;
+        let key = OwnKey::generate(world);
+        let (file, admin) = self.found(world, directory, &root, enrolment, key).await?;
+        directory.privileges.as_caller(|| {
+            crate::client_file::write(&self.client_file, file.cluster, file.metadata.clone(), &admin, key)
+        })?;
+        directory.remove(INITIALISING)?;
+
+        Ok((file, admin))
+    }
+
+    /// Checks that no file of another cluster would be replaced. Returns the root key.
+    fn check_files(&self, world: &World, interrupted: Option<&[u8]>) -> Result<RecoveryKey, Failure> {
+        let is_own_key = |path: &Path| RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted);
+        let root = match self.recovery_key.symlink_metadata() {
+            Err(_) => RecoveryKey::generate(world)?,
+            Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
+            Ok(_) => {
+                return Err(Failure::new(
+                    FailureKind::AlreadyExists,
+                    format_args!("{} already exists", self.recovery_key.display()),
+                )
+                .hint("it may be the key of another cluster; choose another file with --recovery-key"));
+            }
+        };
+        let path = &self.client_file;
+        crate::client_file::prepare(path)?;
+        let known = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
+        if path.symlink_metadata().is_ok() && known.is_none_or(|known| Some(known.root()) != interrupted) {
+            return Err(crate::client_file::exists(path));
+        }
+        Ok(root)
+    }
+
+    /// Creates the metadata, and joins this machine. Returns the machine, and the identity of the administrator with this `key`.
+    async fn found(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        root: &RecoveryKey,
+        mut enrolment: Enrolment<'_>,
+        key: OwnKey,
+    ) -> Result<(MachineFile, Identity), Failure> {
+        let node = MachineNode {
+            name: FIRST,
+            port: enrolment.file.port,
+            data: Some(FIRST.to_string().into()),
+            replacements: 0,
+        };
+        let (address, data) = (enrolment.file.address_of(&node), directory.path(FIRST.to_string()));
+        if data.exists() {
+            std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+        }
+        let node_key = OwnKey::generate(world);
+        directory.remove_identity(HOST)?;
+        directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
+        directory.write_key(FIRST, node_key)?;
+        directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
+        directory.write_certificate("ca", &[root.root()])?;
+        enrolment.file.metadata = vec![address.into()];
+        let settings =
+            directory.settings((&enrolment.file, &node), |sources| NodeSettings::load(FIRST.role, sources))?;
+
+        with_node(NodeSettings { may_be_empty: true, ..settings }, directory.program.build, async |node| {
+            let cluster =
+                InitialiseCluster { members: [(FIRST.id, address)].into(), settings: ClusterSettings::default() };
+            node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+            let admin = root.admin(world, &self.admin, key, vec![address.into()])?;
+            admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
+                Failure::from(error).hint(format_args!(
+                    "check that this machine can reach itself at {address}, or give another --address"
+                ))
+            })?;
+            admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+            let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
+            let joiner = invitation.client(world, ClientSettings::default())?;
+            let file = enrolment.complete(world, &joiner).await?;
+            admin.admin().set_key_host(&file.name).await?;
+            tokio::join!(joiner.close(), admin.close());
+            Ok((file, admin.joining().credentials().clone()))
+        })
+        .await
+    }
+}

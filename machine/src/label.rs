@@ -1,0 +1,99 @@
+//! The label of a data directory: a file that names its node and its cluster.
+//!
+//! In a prepared directory, the file is called `NEW`. It permits that node to start without data, so an empty mount point is never taken for a
+//! new disk. The node renames it to `NODE` when the cluster has accepted it.
+
+use super::file::text;
+use dfs_client::failure::Failure;
+use dfs_client::local_file;
+use dfs_core::id::{ClusterId, NodeName};
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::{fmt, fs};
+
+/// The name of the label in a directory that the cluster has not accepted yet.
+pub const NEW: &str = "NEW";
+const SETTLED: &str = "NODE";
+const SEPARATOR: &str = " of the cluster ";
+
+/// What to do about a directory that has the label of another node.
+pub const MOUNT_ADVICE: &str =
+    "mount each disk at the directory that `dfs-cli disks list` shows for its node; wipe and replace none";
+
+/// Says whose data a directory has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskLabel {
+    /// The node.
+    #[serde(with = "text")]
+    pub node: NodeName,
+    /// Its cluster.
+    #[serde(with = "text")]
+    pub cluster: ClusterId,
+}
+
+impl DiskLabel {
+    /// Reads the label of a directory. A damaged one counts as absent.
+    pub fn read(directory: &Path) -> io::Result<Option<DiskLabel>> {
+        // A rename between the two reads does not hide the label in this order.
+        let new = read_file(&directory.join(NEW))?;
+        Ok(read_file(&directory.join(SETTLED))?.or(new))
+    }
+
+    /// Returns true if this node may start in the directory, although the cluster does not know that disk.
+    pub fn is_new_in(self, directory: &Path) -> bool {
+        read_file(&directory.join(NEW)).is_ok_and(|found| found == Some(self))
+    }
+
+    /// Gives the node that permission.
+    pub fn write_new(self, directory: &Path) -> Result<(), Failure> {
+        self.write(&directory.join(NEW))
+    }
+
+    /// Labels a directory that has got the data of the node in another way.
+    pub fn write_settled(self, directory: &Path) -> Result<(), Failure> {
+        self.write(&directory.join(SETTLED))
+    }
+
+    fn write(self, file: &Path) -> Result<(), Failure> {
+        local_file::replace(file, format!("{self}\n").as_bytes(), 0o644)
+    }
+
+    /// Names the node, and its cluster if that is not the one of `expected`.
+    pub fn name_beside(self, expected: DiskLabel) -> String {
+        if self.cluster == expected.cluster { self.node.to_string() } else { self.to_string() }
+    }
+}
+
+impl fmt::Display for DiskLabel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{SEPARATOR}{}", self.node, self.cluster)
+    }
+}
+
+fn read_file(path: &Path) -> io::Result<Option<DiskLabel>> {
+    let parse = |bytes: Vec<u8>| {
+        let (node, cluster) = str::from_utf8(&bytes).ok()?.trim().split_once(SEPARATOR)?;
+        Some(DiskLabel { node: node.parse().ok()?, cluster: cluster.parse().ok()? })
+    };
+    match fs::read(path) {
+        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(parse),
+    }
+}
+
+/// Returns true if a node has used this directory, or may begin to.
+pub fn exists(directory: &Path) -> bool {
+    [NEW, SETTLED].iter().any(|name| directory.join(name).exists())
+}
+
+/// Returns true if a cluster has accepted the node of this directory.
+pub fn is_settled(directory: &Path) -> io::Result<bool> {
+    directory.join(SETTLED).try_exists()
+}
+
+/// Ends the permission to start without data.
+pub fn settle(directory: &Path) -> io::Result<()> {
+    fs::rename(directory.join(NEW), directory.join(SETTLED))?;
+    local_file::sync_directory(directory)
+}

@@ -1,0 +1,54 @@
+//! A machine of a cluster: its directory, its disks, its ports, and the processes of its nodes.
+//!
+//! [`init`], [`join`], [`disks`], [`replace`] and [`leave`] change a machine, [`serve`] runs what they describe, and [`doctor`]
+//! checks it. See ADR 0049.
+//!
+//! Deliberately absent: arguments, output and exit codes. Remarks for the user go to the [`Notes`] of the caller.
+
+pub mod client_file;
+pub mod directory;
+pub mod disk;
+pub mod disks;
+pub mod doctor;
+pub mod drain;
+pub mod enrolment;
+pub mod file;
+pub mod init;
+pub mod interrupt;
+pub mod join;
+pub mod label;
+pub mod leave;
+pub mod lock;
+pub mod network;
+pub mod node;
+mod original;
+pub mod privileges;
+pub mod probe;
+pub mod recovery_key;
+pub mod replace;
+mod retirement;
+pub mod serve;
+mod space;
+
+use dfs_core::build::Build;
+use std::fmt::Display;
+
+/// Receives lines for the user while a command runs: its progress, and warnings.
+#[derive(Clone, Copy, Debug)]
+pub struct Notes(pub fn(&dyn Display));
+
+impl Notes {
+    /// Passes on one line.
+    pub fn tell(self, text: impl Display) {
+        self.0(&text);
+    }
+}
+
+/// The program that works on a machine.
+#[derive(Clone, Copy, Debug)]
+pub struct Program {
+    /// Its release, and the format levels that it supports.
+    pub build: Build,
+    /// Where its remarks go.
+    pub notes: Notes,
+}

@@ -1,0 +1,146 @@
+//! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
+
+pub mod environment;
+pub mod gateway;
+mod service_disk;
+mod watchdog;
+
+use dfs_nodes::fault::NodeFault;
+pub use service_disk::ServiceDisk;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::interrupt::Interrupt;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::build::Build;
+use dfs_nodes::fault::FaultSwitch;
+use dfs_nodes::settings::NodeSettings;
+use dfs_nodes::{InitialiseCluster, InitialiseError, Node, StartError};
+use dfs_transport::world::Scope;
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time for a node to shut down. After that, the process ends anyway. The next start recovers unfinished work.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Pause between two attempts to reach the members of the new cluster.
+const INITIALISE_RETRY: Duration = Duration::from_secs(1);
+
+/// The new cluster that this node initialises at its start.
+pub struct Initialisation {
+    /// Its members and its settings.
+    pub cluster: InitialiseCluster,
+    /// If true, it is not an error that the cluster is already initialised.
+    pub unless_done: bool,
+}
+
+/// Makes the operating system kill this process when the thread that started it ends. `parent` is the process id of the
+/// parent.
+pub fn end_with(parent: i32) -> Result<(), Failure> {
+    let requested = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
+    requested
+        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}")))?;
+    // The parent may have ended before this request.
+    if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
+}
+
+/// Runs a node until a signal stops it or the node fails. `background` runs as long as the node. For `fault_file`, see [`follow_faults`].
+pub async fn run(
+    mut settings: NodeSettings,
+    disk: Option<&ServiceDisk>,
+    initialisation: Option<Initialisation>,
+    build: Build,
+    background: impl Future<Output = ()> + Send + 'static,
+    fault_file: Option<PathBuf>,
+) -> Result<(), Failure> {
+    let work = async move {
+        let mut interrupt = Interrupt::listen()?;
+        let mut _lock = None;
+        if let Some(disk) = disk {
+            _lock = Some(disk.lock().await?);
+            disk.check_label()?;
+            settings.may_be_empty = disk.is_new();
+        }
+        let mut environment = environment::open(&settings, build)?;
+        let scope = environment.world.scope.clone();
+        let _faults =
+            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
+        let _reporting = scope.spawn(background).owned();
+        let node = scope.enter(dfs_nodes::start(settings, environment)).await;
+        let node = node.map_err(|error| match error {
+            StartError::Empty => {
+                let advice = match disk {
+                    Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
+                    None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
+                };
+                Failure::new(FailureKind::LocalFile, error)
+                    .hint(format_args!("check that its disk is mounted; {advice}"))
+            }
+            error => Failure::new(FailureKind::Other, error),
+        })?;
+        let outcome = tokio::select! {
+            () = interrupt.received() => Ok(()),
+            reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
+            failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
+            never = maintain(&node, &scope, disk) => never,
+        };
+        match &outcome {
+            Ok(()) => tracing::info!("shutting down"),
+            Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
+        }
+        // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
+        tokio::select! {
+            stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
+                if stopped.is_err() {
+                    tracing::warn!("the shutdown did not finish within {} s", STOP_TIMEOUT.as_secs());
+                }
+            }
+            () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
+        }
+        outcome
+    };
+    watchdog::watch(work).await
+}
+
+/// Maintains the disk of a node that the service runs. Never returns.
+async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> T {
+    if let Some(disk) = disk {
+        disk.maintain(node, scope).await;
+    }
+    std::future::pending().await
+}
+
+/// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.
+async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Failure {
+    let Some(Initialisation { cluster, unless_done }) = initialisation else { return std::future::pending().await };
+    loop {
+        match node.initialise(cluster.clone()).await {
+            Ok(id) => tracing::info!(cluster = %id, "initialised the cluster"),
+            Err(InitialiseError::AlreadyInitialised | InitialiseError::MemberInUse(_)) if unless_done => {
+                tracing::info!("the cluster is already initialised");
+            }
+            // The other members may not have started yet.
+            Err(error @ (InitialiseError::NoResponse(_) | InitialiseError::NoMajority)) => {
+                tracing::warn!("the cluster is not initialised yet: {error}");
+                sleep(INITIALISE_RETRY).await;
+                continue;
+            }
+            Err(error @ InitialiseError::AlreadyInitialised) => {
+                return Failure::new(FailureKind::AlreadyExists, error).hint("start it without --init");
+            }
+            Err(error) => return Failure::new(FailureKind::Other, error),
+        }
+        return std::future::pending().await;
+    }
+}
+
+/// At each SIGUSR1, begins the fault whose number is in the file `path`, or ends it.
+pub async fn follow_faults(path: PathBuf, switch: FaultSwitch) {
+    let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
+    while signals.recv().await.is_some() {
+        let named = std::fs::read(&path).unwrap_or_default();
+        let fault = NodeFault::ALL.into_iter().find(|fault| named == [*fault as u8]);
+        tracing::warn!(?fault, "`dfs-cli chaos` has changed the fault of this node");
+        switch.set(fault);
+    }
+}

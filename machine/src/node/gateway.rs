@@ -1,0 +1,34 @@
+//! The process of an S3 gateway: runs it until a signal arrives or it fails.
+
+use crate::interrupt::Interrupt;
+use crate::lock::LockFile;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_nodes::GatewayNode;
+use dfs_nodes::settings::GatewaySettings;
+use dfs_transport::world::World;
+
+/// Runs a gateway. After the first signal, running requests finish. A second one ends the process at once.
+///
+/// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another program on its port.
+pub async fn run(world: &World, settings: &GatewaySettings, lock: Option<LockFile>) -> Result<(), Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let gateway = GatewayNode::start(world, settings).await;
+    let mut gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let _held = match &lock {
+        Some(lock) => lock.try_acquire().await?,
+        None => None,
+    };
+    let outcome = tokio::select! {
+        () = interrupt.received() => Ok(()),
+        error = gateway.failed() => Err(Failure::new(FailureKind::Other, error)),
+    };
+    match &outcome {
+        Ok(()) => tracing::info!("shutting down"),
+        Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
+    }
+    tokio::select! {
+        () = gateway.stop() => {}
+        () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
+    }
+    outcome
+}

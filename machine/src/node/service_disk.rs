@@ -1,0 +1,90 @@
+//! The data directory of a node that the service runs: checks its label, and keeps a copy of `machine.toml` in it.
+
+use crate::directory::{FILE, MachineDirectory};
+use crate::label;
+use crate::label::{DiskLabel, MOUNT_ADVICE};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
+use dfs_nodes::Node;
+use dfs_nodes::settings::NodeSettings;
+use dfs_transport::world::Scope;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often a node checks whether the cluster has accepted it.
+const READY_POLL: Duration = Duration::from_millis(100);
+/// How often it checks whether `machine.toml` has changed.
+const COPY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The data directory of a node, and the machine that has it.
+#[derive(Clone)]
+pub struct ServiceDisk {
+    machine: MachineDirectory,
+    /// Where the directory is.
+    pub path: PathBuf,
+    /// The label that the directory must have.
+    pub label: DiskLabel,
+}
+
+impl ServiceDisk {
+    /// Describes the directory in the `settings` of a node of this machine.
+    pub fn new(machine: MachineDirectory, settings: &NodeSettings) -> Result<ServiceDisk, Failure> {
+        let label = DiskLabel { node: settings.name(), cluster: machine.read()?.cluster };
+        Ok(ServiceDisk { machine, path: settings.data.clone(), label })
+    }
+
+    /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.
+    pub async fn lock(&self) -> Result<File, Failure> {
+        let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
+        lock.ok_or_else(|| {
+            Failure::new(FailureKind::Other, "the node is being removed, or its last process has not ended")
+        })
+    }
+
+    /// Fails if the directory is that of another node. Without a label, the cluster still compares the id of the store.
+    pub fn check_label(&self) -> Result<(), Failure> {
+        let Some(other) = self.found_label().filter(|found| *found != self.label) else { return Ok(()) };
+        let message = format!("this is the disk of {}", other.name_beside(self.label));
+        Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
+    }
+
+    fn found_label(&self) -> Option<DiskLabel> {
+        DiskLabel::read(&self.path).ok().flatten()
+    }
+
+    /// Returns true if the node may start without data.
+    pub fn is_new(&self) -> bool {
+        self.label.is_new_in(&self.path)
+    }
+
+    /// Waits until the cluster has accepted the node. Then keeps the label and the copy up to date, and never returns.
+    pub async fn maintain(&self, node: &Node, scope: &Scope) {
+        while !node.is_ready() {
+            sleep(READY_POLL).await;
+        }
+        let disk = self.clone();
+        if let Ok(Some(Err(error))) = scope.blocking(move || disk.is_new().then(|| label::settle(&disk.path))).await {
+            tracing::warn!(%error, "cannot rename the file NEW in the data directory");
+        }
+        loop {
+            let disk = self.clone();
+            if let Ok(Err(failure)) = scope.blocking(move || disk.copy_machine_file()).await {
+                tracing::warn!("{}", failure.message);
+            }
+            sleep(COPY_INTERVAL).await;
+        }
+    }
+
+    /// With the copy and the recovery key, a machine that has lost its system disk can use its data again.
+    fn copy_machine_file(&self) -> Result<(), Failure> {
+        let (Ok(text), copy) = (fs::read(self.machine.path(FILE)), self.path.join(FILE)) else { return Ok(()) };
+        if fs::read(&copy).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        // An invalid file must not replace a good copy, and a mount point must stay empty.
+        let may_copy = self.machine.read().is_ok() && self.found_label() == Some(self.label);
+        if may_copy { local_file::replace(&copy, &text, 0o644) } else { Ok(()) }
+    }
+}

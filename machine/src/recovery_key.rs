@@ -1,0 +1,108 @@
+//! `recovery.key`: the root key of a cluster. It is needed only to replace the issuer, and where no valid certificate is left.
+
+use super::directory::{HOST, MachineDirectory};
+use super::file::MachineFile;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_core::id::Role;
+use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
+use dfs_transport::address::HostAddress;
+use dfs_transport::authority::{Authority, describe};
+use dfs_transport::identity::{Identity, IdentityPart};
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
+use std::path::Path;
+
+const HEADING: &str = "\
+# The recovery key of a dfs cluster. Whoever has it controls the cluster, and without it lost metadata cannot be recovered fully.
+# Keep it secret, and off the machines of the cluster.
+";
+
+/// The root key of a cluster, with its certificate.
+#[derive(Debug)]
+pub struct RecoveryKey(Authority);
+
+impl RecoveryKey {
+    /// Draws the root key of a new cluster.
+    pub fn generate(world: &World) -> Result<RecoveryKey, Failure> {
+        Authority::create_root(world).map(RecoveryKey).map_err(failed)
+    }
+
+    /// Reads the file that [`RecoveryKey::write`] has written.
+    pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
+        let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+        let root = Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
+        root.map(RecoveryKey)
+            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display())))
+    }
+
+    /// Writes the key durably, with mode 0600.
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+        local_file::replace(path, format!("{HEADING}{}", self.0.recovery_pem()).as_bytes(), 0o600)
+    }
+
+    /// Returns the certificate of the root in DER.
+    pub fn root(&self) -> Vec<u8> {
+        self.0.certificate_der()
+    }
+
+    /// Fails unless this is the key of the authority with the certificate `root`.
+    pub fn check_root(&self, root: &[u8]) -> Result<(), Failure> {
+        if root == self.root() { Ok(()) } else { Err(foreign()) }
+    }
+
+    /// Creates an issuer for the cluster of `admin`.
+    pub async fn new_issuer(&self, world: &World, admin: &Client) -> Result<SetIssuer, Failure> {
+        self.0.new_issuer(world, admin.joining().history().await?).map_err(failed)
+    }
+
+    /// Signs a certificate for `key` with the root key itself.
+    pub fn certify(&self, world: &World, holder: &KeyHolder, key: OwnKey) -> Result<CertificateChain, Failure> {
+        self.0
+            .certify(holder, key.public(), world.wall_clock.now())
+            .map_err(|error| Failure::new(FailureKind::Usage, error))
+    }
+
+    /// Creates a client with the rights of an administrator.
+    pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
+        let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
+        let identity = Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key);
+        Ok(Client::new(world, identity.map_err(ClientError::from)?, seeds, ClientSettings::default())?)
+    }
+
+    /// Writes new certificates for a host and all its nodes. They keep their keys, and get new ones for those that are lost.
+    pub fn renew_machine(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        file: &MachineFile,
+    ) -> Result<(), Failure> {
+        let stems =
+            ["ca", HOST].map(str::to_owned).into_iter().chain(file.nodes.iter().map(|node| node.name.to_string()));
+        let read = |stem| describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok();
+        if stems.filter_map(read).any(|known| known.domain != self.0.domain()) {
+            return Err(foreign().hint(format_args!(
+                "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move the .pem files out of {}",
+                directory.root().display()
+            )));
+        }
+        directory.write_certificate("ca", &[self.root()])?;
+        let nodes = file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
+        for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
+            let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
+            directory.write_key(&stem, key)?;
+            let holder = KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
+            directory.write_certificate(&stem, &self.certify(world, &holder, key)?)?;
+        }
+        Ok(())
+    }
+}
+
+fn foreign() -> Failure {
+    Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
+        .hint("use the one that `dfs-cli init` wrote for this one")
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Other, error)
+}

@@ -1,0 +1,166 @@
+//! The child processes of the service.
+
+use crate::file::MachineNode;
+use crate::node::STOP_TIMEOUT;
+use dfs_core::backoff::Backoff;
+use dfs_core::id::Role;
+use rustix::process::{Pid, Signal, kill_process};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause before a node is started again.
+const RESTART_BACKOFF: Backoff = Backoff::new(500, 30_000);
+/// A node that has run for this long is started again without a long pause.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// How long a node has to stop. One that still runs after its own limit hangs.
+const NODE_STOP_WITHIN: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How long a gateway has to stop. It lets its requests finish for a minute.
+const GATEWAY_STOP_WITHIN: Duration = Duration::from_secs(65);
+/// How long the service waits for a killed node. One that hangs on its disk never ends.
+pub const KILL_WITHIN: Duration = Duration::from_secs(2);
+
+enum ChildState {
+    Waiting { until: Instant },
+    Running { process: std::process::Child, since: Instant },
+    Stopping { process: std::process::Child, since: Instant },
+}
+
+struct Child {
+    node: MachineNode,
+    state: ChildState,
+    /// The number of starts in a row that have ended early.
+    failures: u32,
+}
+
+/// The processes of the nodes of a machine.
+pub struct Children {
+    directory: PathBuf,
+    children: Vec<Child>,
+}
+
+impl Children {
+    pub fn new(directory: &Path) -> Children {
+        Children { directory: directory.to_owned(), children: Vec::new() }
+    }
+
+    /// Stops the nodes that are not `wanted` as they are, and starts the wanted ones that do not run.
+    pub fn follow(&mut self, wanted: &[MachineNode]) {
+        self.children.retain_mut(|child| wanted.contains(&child.node) && !child.is_stopping() || !child.stop());
+        for node in wanted {
+            if self.children.iter().all(|child| child.node.name != node.name) {
+                self.children.push(Child {
+                    node: node.clone(),
+                    state: ChildState::Waiting { until: Instant::now() },
+                    failures: 0,
+                });
+            }
+        }
+        self.tend();
+    }
+
+    /// Notices the nodes that have ended, and starts them again when their pause is over.
+    pub fn tend(&mut self) {
+        for child in &mut self.children {
+            let name = child.node.name;
+            let failure = match &mut child.state {
+                ChildState::Waiting { until } if *until <= Instant::now() => {
+                    match start(&self.directory, &child.node) {
+                        Ok(process) => {
+                            child.state = ChildState::Running { process, since: Instant::now() };
+                            continue;
+                        }
+                        Err(cause) => format!("cannot start {name}: {cause}"),
+                    }
+                }
+                ChildState::Running { process, since } => {
+                    let Ok(Some(status)) = process.try_wait() else { continue };
+                    child.failures *= u32::from(since.elapsed() < STABLE_AFTER);
+                    format!("{name} has ended ({status})")
+                }
+                _ => continue,
+            };
+            child.failures += 1;
+            // The process id spreads the restarts of machines that have failed together.
+            let pause = RESTART_BACKOFF
+                .after(child.failures, u64::from(std::process::id()).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            tracing::warn!("{failure}; it is started again in {:.1} s", pause.as_secs_f64());
+            child.state = ChildState::Waiting { until: Instant::now() + pause };
+        }
+    }
+
+    pub fn are_stopped(&self) -> bool {
+        self.children.is_empty()
+    }
+
+    /// Describes the nodes in one line. One that keeps ending counts as failing until it has run for a while.
+    pub fn status(&self) -> String {
+        let is_well = |child: &&Child| match child.state {
+            ChildState::Running { since, .. } => child.failures == 0 || since.elapsed() > STABLE_AFTER / 6,
+            ChildState::Waiting { .. } | ChildState::Stopping { .. } => false,
+        };
+        let names = |children: Vec<&Child>| {
+            children.iter().map(|child| child.node.name.to_string()).collect::<Vec<_>>().join(", ")
+        };
+        match self.children.iter().partition::<Vec<_>, _>(is_well) {
+            (running, others) if others.is_empty() => format!("running: {}", names(running)),
+            (running, others) => format!("not running: {}; running: {}", names(others), names(running)),
+        }
+    }
+}
+
+impl Child {
+    fn is_stopping(&self) -> bool {
+        matches!(self.state, ChildState::Stopping { .. })
+    }
+
+    /// Takes the next step to stop the node. Returns true when it is gone, or given up.
+    fn stop(&mut self) -> bool {
+        match std::mem::replace(&mut self.state, ChildState::Waiting { until: Instant::now() }) {
+            ChildState::Waiting { .. } => return true,
+            ChildState::Running { process, .. } => {
+                // The process was not waited for, so no other one has its id.
+                let _ = kill_process(Pid::from_child(&process), Signal::TERM);
+                self.state = ChildState::Stopping { process, since: Instant::now() };
+            }
+            ChildState::Stopping { mut process, since } => {
+                let limit = stop_time(self.node.name.role);
+                if !matches!(process.try_wait(), Ok(None)) {
+                    return true;
+                } else if since.elapsed() > limit + KILL_WITHIN {
+                    tracing::error!("{} cannot be killed; its disk probably hangs", self.node.name);
+                    return true;
+                } else if since.elapsed() > limit {
+                    let _ = process.kill();
+                }
+                self.state = ChildState::Stopping { process, since };
+            }
+        }
+        false
+    }
+}
+
+/// Returns how long a node has to stop before it is killed.
+pub fn stop_time(role: Role) -> Duration {
+    if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
+}
+
+fn start(directory: &Path, node: &MachineNode) -> std::io::Result<std::process::Child> {
+    // A package may have replaced the program since the service started. A node must not get the new one by a crash.
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .arg0("dfs-cli")
+        .args(["node", node.name.role.word(), "--node", &node.name.id.to_string(), "--machine"])
+        .arg(directory);
+    command.args(["--end-with-parent", &std::process::id().to_string()]);
+    let is_own = |name: &std::ffi::OsString| {
+        ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+    };
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
+        command.env_remove(name);
+    }
+    // With a process group of its own, a node gets one signal for Ctrl-C, from the service.
+    command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()
+}

@@ -57,7 +57,9 @@ fn run() -> u8 {
     match run_command() {
         Ok(()) => 0,
         Err(failure) => {
-            let _ = write!(std::io::stderr(), "{}", pasted_invitation::hide(&output::failure_text(&failure)));
+            for line in pasted_invitation::hide(&output::failure_text(&failure)).lines() {
+                output::note(format_args!("{}{line}", view::logging::error_prefix()));
+            }
             exit::code(failure.kind)
         }
     }

@@ -1,6 +1,7 @@
 //! The directory of a machine, usually `/var/lib/dfs`.
 //!
-//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, and the data of a metadata node. A command writes
+//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, a `.mount` with the
+//! mount point of each disk, and the data of a metadata node. A command writes
 //! `machine.toml` last, so the other files of an interrupted one have no effect.
 
 use super::file::{HEADING, MachineFile, MachineNode};
@@ -202,10 +203,12 @@ impl MachineDirectory {
         }
     }
 
-    /// Removes the key, the certificate and the lock with this name.
+    /// Removes the key, the certificate and all other files with this name.
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
         // The lock is last: it keeps a node from starting while it has a key.
-        ["key", "pem", "lock"].iter().try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
+        ["key", "pem", crate::mount_point::EXTENSION, "lock"]
+            .iter()
+            .try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
     }
 
     /// Reads the private key with this name. Returns `None` if there is none.
@@ -234,12 +237,18 @@ impl MachineDirectory {
 
     /// Creates a client with the identity of the host.
     pub fn client(&self, world: &World, file: &MachineFile) -> Result<Client, Failure> {
-        self.client_of(HOST, world, file)
+        self.client_of(HOST, world, file, ClientSettings::default())
     }
 
     /// Creates a client with the identity of this name.
-    pub fn client_of(&self, name: impl Display, world: &World, file: &MachineFile) -> Result<Client, Failure> {
-        let settings = ClientSettings { cluster: Some(file.cluster), ..ClientSettings::default() };
+    pub fn client_of(
+        &self,
+        name: impl Display,
+        world: &World,
+        file: &MachineFile,
+        settings: ClientSettings,
+    ) -> Result<Client, Failure> {
+        let settings = ClientSettings { cluster: Some(file.cluster), ..settings };
         Client::new(world, self.identity(name)?, file.metadata.clone(), settings)
             .map_err(|error: ClientError| error.into())
     }

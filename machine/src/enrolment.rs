@@ -7,6 +7,7 @@ use super::directory::{HOST, MachineDirectory};
 use super::disk::{NamedPath, NewDirectory};
 use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
+use crate::mount_point;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{ClusterId, Role};
@@ -41,7 +42,7 @@ pub struct HostOptions {
 /// Which checks of new nodes are skipped.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waivers {
-    /// Several directories may be on one disk.
+    /// Several directories may be on one disk, which may be that of the system.
     pub same_disk: bool,
     /// The metadata leader need not reach the new ports.
     pub closed_ports: bool,
@@ -153,6 +154,9 @@ impl<'d> Enrolment<'d> {
         for (place, disk) in new.iter().enumerate() {
             disk.check_empty()?;
             disk.check_apart(&new[..place], &present, same_disk)?;
+            if !same_disk {
+                self.warnings.extend(mount_point::check(self.directory, disk.path())?);
+            }
             self.warnings.extend(disk.check_space(self.file.reserve())?);
         }
         let taken: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();

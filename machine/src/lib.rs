@@ -19,6 +19,7 @@ pub mod join;
 pub mod label;
 pub mod leave;
 pub mod lock;
+mod mount_point;
 pub mod network;
 pub mod node;
 mod original;

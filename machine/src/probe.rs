@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub enum DiskCondition {
         sync_time: Duration,
         /// The size of its file system, and what is free.
         space: DiskSpace,
+        /// The device number of its file system.
+        device: u64,
     },
     /// It lacks the label of a node, like the mount point of a missing disk.
     Unlabelled,
@@ -83,7 +85,11 @@ fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCond
             Some(_) => {}
         }
     }
-    Ok(DiskCondition::Works { sync_time: sync_time(directory)?, space: DiskSpace::of(directory)? })
+    Ok(DiskCondition::Works {
+        sync_time: sync_time(directory)?,
+        space: DiskSpace::of(directory)?,
+        device: directory.metadata()?.dev(),
+    })
 }
 
 /// Returns the median time for which a small write and its fsync block.

@@ -5,6 +5,7 @@ use crate::disk::{NamedPath, NewDirectory};
 use crate::disks::DiskChoice;
 use crate::file::{MachineFile, MachineNode};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::mount_point;
 use crate::retirement::{REGISTER_WITHIN, RETRY, check_unused, registration_timeout};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClusterNodes};
@@ -27,7 +28,7 @@ pub struct Replacement {
     pub new: Option<NamedPath>,
     /// True if the disk has data of this node, which is kept.
     pub keep_data: bool,
-    /// True if the directory may be on the disk of another node.
+    /// True if the directory may be on the disk of another node, or on that of the system.
     pub same_disk: bool,
     /// True if the cluster is not asked whether it still needs the old disk.
     pub force: bool,
@@ -54,7 +55,7 @@ impl Replacement {
             )
             .hint("see `dfs-cli disks list`"));
         };
-        let (disk, warning) = self.check_disk(directory, &file, chosen)?;
+        let (disk, warnings) = self.check_disk(directory, &file, chosen)?;
         let mut _node_lock = None;
         if !self.force {
             let nodes;
@@ -69,19 +70,19 @@ impl Replacement {
         let data = if present == disk.path() { chosen.data.clone() } else { Some(disk.path().to_owned()) };
         file.nodes[place] = MachineNode { data, replacements: chosen.replacements + 1, ..chosen.clone() };
         directory.write(&file)?;
-        if let Some(warning) = warning {
+        for warning in warnings {
             directory.note(format_args!("warning: {warning}"));
         }
         Ok((name, disk.path().to_owned()))
     }
 
-    /// Finds and checks the new directory of a node. Returns it, and a warning about its space. Changes nothing.
+    /// Finds and checks the new directory of a node. Returns it, and warnings about its disk. Changes nothing.
     fn check_disk(
         &self,
         directory: &MachineDirectory,
         file: &MachineFile,
         node: &MachineNode,
-    ) -> Result<(NewDirectory, Option<String>), Failure> {
+    ) -> Result<(NewDirectory, Vec<String>), Failure> {
         let present = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
             (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory.privileges),
@@ -92,8 +93,14 @@ impl Replacement {
         let others = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
         let others: Vec<_> = others.filter_map(|other| directory.data_of(other)).collect();
         disk.check_apart(&[], &others, self.same_disk || !is_storage)?;
-        let warning = if is_storage { disk.check_space(file.reserve())? } else { None };
-        Ok((disk, warning))
+        let mut warnings = Vec::new();
+        if is_storage && !self.same_disk && !self.keep_data {
+            warnings.extend(mount_point::check(directory, disk.path())?);
+        }
+        if is_storage {
+            warnings.extend(disk.check_space(file.reserve())?);
+        }
+        Ok((disk, warnings))
     }
 
     /// Checks that the directory is empty, or with `--keep-data` that it has the label `own`.

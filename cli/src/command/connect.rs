@@ -1,6 +1,7 @@
 //! Finds the cluster that a command should use, and creates a client for it.
 
 use crate::command::cluster_name::ClusterName;
+use crate::command::machine_options::MachineArgs;
 use crate::command::own_client_file;
 use crate::local::base_directory::local_cluster;
 use clap::Args;
@@ -8,6 +9,7 @@ use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings};
+use dfs_machine::directory::HOST;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -91,13 +93,21 @@ impl ClusterArgs {
     }
 
     /// Creates a client for commands that only show the state of the cluster. It waits for a leader for 5 s by default,
-    /// because these commands can show some of the state without one.
+    /// because these commands can show some of the state without one. If this user has no cluster, but can read the
+    /// directory of the machine, the client has the key of the host.
     ///
     /// # Errors
     /// The same as for [`client`](Self::client).
     pub fn looking_client(&self, world: &World) -> Result<Client, Failure> {
         let timeout = self.timeout.unwrap_or(ClientSettings::default().connect_timeout);
-        ClusterArgs { timeout: Some(timeout), ..self.clone() }.client(world)
+        let (looking, machine) = (ClusterArgs { timeout: Some(timeout), ..self.clone() }, MachineArgs::default());
+        let has_cluster = self.choice.given().is_some()
+            || self.path().is_ok_and(|path| path.is_file() || path.join(FILE_NAME).exists());
+        if has_cluster || !machine.has_joined() {
+            return looking.client(world);
+        }
+        let directory = machine.open()?;
+        directory.client_of(HOST, world, &directory.read()?, looking.settings())
     }
 
     /// Returns the settings of a client with these options.

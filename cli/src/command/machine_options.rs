@@ -74,7 +74,7 @@ impl From<HostArgs> for HostOptions {
 /// The option of all commands that take a new disk.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DiskArgs {
-    /// Accept several directories on one disk, for a trial
+    /// Accept several directories on one disk, or a disk that is not mounted, for a trial
     #[arg(long)]
     pub same_disk: bool,
 }

@@ -4,6 +4,7 @@ mod audit;
 mod repeats;
 
 pub use repeats::Repeats;
+use tracing::Level;
 
 use audit::AuditLog;
 use dfs_client::failure::{Failure, FailureKind};
@@ -36,11 +37,11 @@ pub fn start(
     let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
     let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
-    let repeats = Repeats::default();
+    let (repeats, has_priority) = (Repeats::default(), is_journal());
     let started = match format {
         LogFormat::Text => subscriber
             .with_ansi(false)
-            .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", inner })
+            .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", has_priority, inner })
             .finish()
             .with(repeats.clone())
             .with(audit)
@@ -48,7 +49,12 @@ pub fn start(
         LogFormat::Json => subscriber
             .json()
             .flatten_event(true)
-            .map_event_format(|inner| Named { opening: format!("{{\"node\":\"{node}\","), replaces: "{", inner })
+            .map_event_format(|inner| Named {
+                opening: format!("{{\"node\":\"{node}\","),
+                replaces: "{",
+                has_priority,
+                inner,
+            })
             .finish()
             .with(repeats.clone())
             .with(audit)
@@ -73,12 +79,25 @@ fn directives(filter: &LogFilter) -> String {
     if is_wide && !text.contains("openraft") { format!("{text},openraft=warn") } else { text.to_owned() }
 }
 
+/// Returns what the lines of the error that ends this process begin with.
+pub fn error_prefix() -> &'static str {
+    if is_journal() { "<3>" } else { "" }
+}
+
+/// Returns true if standard error is the journal of systemd: `$JOURNAL_STREAM` in systemd.exec(5).
+fn is_journal() -> bool {
+    let stream = rustix::fs::fstat(std::io::stderr()).map(|found| format!("{}:{}", found.st_dev, found.st_ino));
+    stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
 /// Formats log events as `inner` does, and adds the node's name at the beginning of each line.
 struct Named<F> {
     /// Text at the beginning of each log line. It contains the node's name.
     opening: String,
     /// Text at the beginning of each line from `inner` that `opening` replaces: `{` for JSON, otherwise empty.
     replaces: &'static str,
+    /// True if a line begins with its priority for the journal of systemd, which removes that: sd-daemon(3).
+    has_priority: bool,
     inner: F,
 }
 
@@ -91,6 +110,14 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
+        if self.has_priority {
+            writer.write_str(match *event.metadata().level() {
+                Level::ERROR => "<3>",
+                Level::WARN => "<4>",
+                Level::INFO => "<6>",
+                _ => "<7>",
+            })?;
+        }
         writer.write_str(&self.opening)?;
         writer.write_str(line.strip_prefix(self.replaces).unwrap_or(&line))
     }

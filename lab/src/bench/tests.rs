@@ -137,11 +137,8 @@ async fn a_report_tells_rates_latencies_and_costs() {
     );
     assert!((499.0..=501.0).contains(&line["latency_ms"]["p99"].as_f64().unwrap()), "{line}");
     let text = report.text(crate::table::plain);
-    assert!(text.contains("upload    2.0    ±0 %     2 GiB/s  50"), "{text}");
-    assert!(
-        text.contains("upload  GiB      1.50 s             ?       2.50 s  3 GiB    4.00         3.00      7.00\n"),
-        "{text}"
-    );
+    assert!(text.contains("upload  2.0  ±0 %  2 GiB/s  50"), "{text}");
+    assert!(text.contains("upload  GiB  1.50 s  ?  2.50 s  3 GiB  4.00  3.00  7.00\n"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,7 +154,7 @@ async fn results_are_compared_by_the_medians_of_all_runs() {
     assert_eq!(json["work"][0]["ratios"]["latency_ms_p50"], 1.0);
     assert_eq!(json["work"][0]["ratios"]["cpu_ms_per_operation"], serde_json::Value::Null, "unknown for one role");
     let text = comparison.text(crate::table::plain);
-    assert!(text.contains("2.0 ±0 %    2.2 ±127 %   1.10  1.00  1.00    -"), "{text}");
+    assert!(text.contains("2.0 ±0 %  2.2 ±127 %  1.10  1.00  1.00  -"), "{text}");
     for wrong in ["", "{}", "{\"work\":[]}", "{\"work\":[]} x"] {
         assert!(Runs::parse(wrong).is_err(), "{wrong}");
     }

@@ -60,7 +60,7 @@ mod tests {
         journal.add("list", "a file", Instant::now());
         assert_eq!(
             journal.table(crate::table::plain),
-            "   AT  STEP    TOOK  RESULT\n0.0 s  start  1.5 s  3 + 3\n1.5 s  list    0 ms  a file\n"
+            "AT  STEP  TOOK  RESULT\n0.0 s  start  1.5 s  3 + 3\n1.5 s  list  0 ms  a file\n"
         );
     }
 }

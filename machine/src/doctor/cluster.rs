@@ -42,8 +42,12 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
-    let check_disk =
-        async |node| Some(disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve()).await);
+    let check_disk = async |node| {
+        Some(
+            disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve(), Some(directory.root()))
+                .await,
+        )
+    };
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
     for node in file.nodes_of(Role::Gateway) {
         let finding = gateway::check(world, directory, &file, node).await;

@@ -2,8 +2,8 @@
 
 use super::Finding;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
-use crate::probe;
 use crate::probe::DiskCondition;
+use crate::{mount_point, probe};
 use dfs_client::report::moment::span;
 use dfs_core::id::Role;
 use dfs_core::unit::ByteCount;
@@ -15,8 +15,14 @@ const SYNC_SLOW: Duration = Duration::from_millis(50);
 /// A disk that has not responded after this time counts as hanging.
 const DISK_WITHIN: Duration = Duration::from_secs(10);
 
-/// Checks the directory of the node with this `label`, or else one that is meant for a storage node.
-pub async fn check(path: &Path, label: Option<DiskLabel>, reserve: Option<ByteCount>) -> Finding {
+/// Checks the directory of the node with this `label`, or else one that is meant for a storage node. `machine` is the
+/// directory of the machine, if it has one.
+pub async fn check(
+    path: &Path,
+    label: Option<DiskLabel>,
+    reserve: Option<ByteCount>,
+    machine: Option<&Path>,
+) -> Finding {
     let shown = path.display();
     let replace = format!("mount a new one and run: dfs-cli disks replace {shown}");
     let repair = match label {
@@ -24,11 +30,16 @@ pub async fn check(path: &Path, label: Option<DiskLabel>, reserve: Option<ByteCo
         None => "mount the disk, look at `dmesg`, and run this as root".to_owned(),
     };
     let (text, fix) = match probe::test(path, label, DISK_WITHIN).await {
-        DiskCondition::Works { sync_time, space } => {
+        DiskCondition::Works { sync_time, space, device } => {
             let has_chunks = label.is_none_or(|label| label.node.role == Role::Storage);
             return match has_chunks.then(|| space.check(path, reserve)) {
                 Some(Err(failure)) => Finding::failure("disk", failure),
                 Some(Ok(Some(full))) => Finding::warning("disk", full, "add a disk; `dfs-cli df` shows the space"),
+                Some(Ok(None)) if mount_point::is_of_system(device, machine) => Finding::warning(
+                    "disk",
+                    mount_point::warning(path),
+                    "check that its disk is mounted; give each storage node a disk of its own",
+                ),
                 Some(Ok(None)) | None => speed(path, sync_time),
             };
         }

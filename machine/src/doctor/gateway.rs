@@ -27,7 +27,8 @@ pub async fn check(
     node: &MachineNode,
 ) -> Result<Finding, Failure> {
     let GatewaySettings { listen, tls, .. } = directory.settings((file, node), GatewaySettings::load)?;
-    let (name, client) = (node.name, directory.client_of(node.name, world, file)?);
+    let (name, client) =
+        (node.name, directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?);
     let leadership = timeout(STEP_WITHIN, client.admin().who_leads()).await;
     client.close().await;
     if let Ok(Err(ClientError::Refused(Refusal::Revoked))) = leadership {

@@ -1,10 +1,11 @@
 //! The data directory of a node that the service runs: checks its label, and keeps a copy of `machine.toml` in it.
 
 use crate::directory::{FILE, MachineDirectory};
-use crate::label;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::{label, mount_point};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
+use dfs_core::id::Role;
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::world::Scope;
@@ -67,6 +68,13 @@ impl ServiceDisk {
         let disk = self.clone();
         if let Ok(Some(Err(error))) = scope.blocking(move || disk.is_new().then(|| label::settle(&disk.path))).await {
             tracing::warn!(%error, "cannot rename the file NEW in the data directory");
+        }
+        let disk = self.clone();
+        let record = move || mount_point::record(&disk.machine, disk.label.node, &disk.path);
+        if self.label.node.role == Role::Storage
+            && let Ok(Err(failure)) = scope.blocking(record).await
+        {
+            tracing::warn!("{failure}");
         }
         loop {
             let disk = self.clone();

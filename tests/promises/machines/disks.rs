@@ -2,10 +2,12 @@
 
 use super::Site;
 use crate::cluster::{TIMEOUT, wait_until};
+use crate::machines::CommandResult;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 
 /// Returns the process of a storage node.
@@ -246,4 +248,66 @@ fn doctor_passes_only_a_gateway_that_works() {
     finds("gateway-1 responds");
     site.stop(1);
     finds("it reaches no metadata leader");
+    assert!(site.run(2, "leave --yes --force").succeeds().stderr.contains("warning: gateway-1 ends with this machine"));
+}
+
+#[test]
+fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
+    let site = Site::founded("a");
+    let (disk, record) = (site.path("a"), site.path("m1/storage-1.mount"));
+    wait_until("the node has recorded its mount point", || record.exists());
+    assert!(disk.starts_with(fs::read_to_string(&record).unwrap()));
+    assert!(site.run(1, "doctor").stdout.contains("/a is on the disk of the system"));
+    let added = site.run(1, "disks add b --same-disk --no-port-check").succeeds();
+    assert!(!added.stderr.contains("disk of the system"), "{added:?}");
+    site.stop(1);
+    // This is what `umount` leaves of disks that were mounted at both directories.
+    fs::write(record, disk.to_str().unwrap()).unwrap();
+    for name in ["a", "b"] {
+        fs::remove_dir_all(site.path(name)).unwrap();
+        fs::create_dir(site.path(name)).unwrap();
+    }
+    for line in ["disks replace a", "disks replace storage-1 --force", "disks replace storage-1 a/below"] {
+        site.run(1, line).fails(6, "nothing is mounted at");
+    }
+    assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
+    assert!(site.run(1, "disks replace b --force").succeeds().stderr.contains("/b is on the disk of the system"));
+    site.run(1, "disks replace a --force --same-disk").succeeds();
+}
+
+#[test]
+fn a_user_without_a_cluster_sees_that_of_the_machine() {
+    let site = Site::founded("a");
+    site.until_whole(1, 1);
+    let run = |machine, line| {
+        let mut command = site.command(machine, line);
+        command.env("HOME", site.path("other"));
+        CommandResult::run(command)
+    };
+    assert!(run(1, "status").succeeds().stdout.contains("metadata-1"));
+    assert!(run(1, "nodes").succeeds().stdout.contains("storage-1"));
+    run(1, "status --cluster ./none").fails(3, "none");
+    run(2, "status").fails(3, "cluster");
+}
+
+#[test]
+fn the_journal_gets_the_priority_of_each_line() {
+    let site = Site::founded("a");
+    site.stop(1);
+    assert!(!site.log(1).contains("\n<"));
+    fs::remove_dir_all(site.path("a")).unwrap();
+    let (log, mut serve) = (site.path("m1.log").metadata().unwrap(), site.command(1, "serve"));
+    serve.env("JOURNAL_STREAM", format!("{}:{}", log.dev(), log.ino()));
+    site.start_as(1, serve);
+    for line in ["\n<6>metadata-1 ", "\n<3>error: storage-1 in ", "\n<4>service "] {
+        wait_until(line, || site.log(1).contains(line));
+    }
+}
+
+#[test]
+fn the_first_administrator_can_create_an_access_key() {
+    let site = Site::founded("a");
+    assert!(site.admin("s3 key create").succeeds().stderr.contains("added the user admin"));
+    assert!(!site.admin("s3 key create").succeeds().stderr.contains("added"));
+    site.admin("s3 key create --user bob").fails(3, "there is no user bob");
 }

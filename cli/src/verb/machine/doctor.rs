@@ -49,9 +49,10 @@ impl DoctorArgs {
         let mut findings = Vec::from(check_system());
         let machine = is_machine.then(|| self.machine.open()).transpose()?;
         let reserve = machine.as_ref().and_then(|directory| directory.read().ok()?.reserve());
+        let root = machine.as_ref().map(|directory| directory.root());
         let check_new = || {
             runtime::block_on(async {
-                Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve))).await)
+                Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve, root))).await)
             })
         };
         // These directories do not belong to the user of the service yet.

@@ -6,6 +6,7 @@ use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::id::Role;
 use dfs_machine::leave::leave;
 
 const EXAMPLES: &str = "\
@@ -32,6 +33,12 @@ impl LeaveArgs {
         let directory = self.machine.open()?;
         let file = directory.read()?;
         check_can_confirm(self.yes)?;
+        for gateway in file.nodes_of(Role::Gateway) {
+            let name = gateway.name;
+            note(format_args!(
+                "warning: {name} ends with this machine; S3 clients need another gateway, which `dfs-cli invite gateway` adds"
+            ));
+        }
         run_interruptible(async |world| {
             let action = if self.force { "delete the keys of" } else { "move all data off" };
             if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?

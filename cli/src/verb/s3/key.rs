@@ -12,8 +12,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, World};
+use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret};
+use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret};
 use dfs_lab::s3::{Credentials, Endpoint, REGION};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -29,12 +30,15 @@ Examples:
 
 An access key has the grants of its user, and never the rights of an administrator.";
 
+/// The number of buckets that an administrator may own as a user.
+const FIRST_BUCKETS: u32 = 100;
+
 const CREATE_EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 key create
   dfs-cli s3 key create --user alice --endpoint https://s3.example.org
 
-It prints settings for aws, rclone and restic. The secret is shown only once.";
+It prints settings for aws, rclone and restic. The secret is shown only once. For an administrator who is no user yet, it adds a user of the same name.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
@@ -167,12 +171,12 @@ impl KeyArgs {
 
 impl CreateArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
-        let key = client.access_keys().create(self.user.as_deref()).await.map_err(|error| match error {
-            ClientError::Refused(Refusal::UnknownUser { .. }) if self.user.is_none() => {
-                Failure::from(error).hint("a key belongs to a user that was added; name one with --user")
+        let key = match client.access_keys().create(self.user.as_deref()).await {
+            Err(ClientError::Refused(Refusal::UnknownUser { user })) if self.user.is_none() => {
+                create_with_user(client, &user).await?
             }
-            error => error.into(),
-        })?;
+            created => created?,
+        };
         let local = || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
         let endpoint = self.endpoint.clone().or_else(local).map(|endpoint| endpoint.to_string());
         note(format_args!("created access key {} for {}; its secret is shown only now", key.info.id, key.info.user));
@@ -186,6 +190,23 @@ impl CreateArgs {
         };
         show(self.json, report, || settings(&key.clone().into(), endpoint.as_deref().unwrap_or(UNKNOWN_ENDPOINT)))
     }
+}
+
+/// Adds a user with the name of the administrator who runs this, and creates a key for it. A key belongs to a user.
+async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Failure> {
+    if client.identity().role != Role::Admin {
+        let failure = Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
+        return Err(failure.hint(format_args!(
+            "a key belongs to a user that was added; an administrator runs `dfs-cli users add {user}`"
+        )));
+    }
+    client.users().add(user, None).await?;
+    let hint = format!("finish with `dfs-cli users set {user} --buckets {FIRST_BUCKETS}`");
+    client.buckets().set_limit(user, FIRST_BUCKETS).await.map_err(|error| Failure::from(error).hint(hint))?;
+    note(format_args!(
+        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has the rights of an administrator"
+    ));
+    Ok(client.access_keys().create(None).await?)
 }
 
 /// Returns the settings for common clients. A shell can run the whole text.

@@ -1,0 +1,111 @@
+//! Tells a disk from the empty directory in which it should be mounted.
+//!
+//! A directory on the file system of the system is suspicious. It is certainly wrong if something should be mounted at it or above it:
+//! because fstab says so, or because a node has found its disk there before.
+
+use crate::directory::MachineDirectory;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
+use dfs_core::id::NodeName;
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The extension of the file in the machine's directory that has the mount point of a node's disk.
+pub const EXTENSION: &str = "mount";
+const MOUNTED: &str = "/proc/self/mounts";
+const FSTAB: &str = "/etc/fstab";
+
+/// Returns true if the file system with this device number has `/`, or the directory of the machine.
+pub fn is_of_system(device: u64, machine: Option<&Path>) -> bool {
+    [Some(Path::new("/")), machine]
+        .into_iter()
+        .flatten()
+        .any(|path| path.metadata().is_ok_and(|found| found.dev() == device))
+}
+
+/// Returns the warning for a directory on such a file system.
+pub fn warning(path: &Path) -> String {
+    format!("{} is on the disk of the system, so chunks can fill that, and are lost with it", path.display())
+}
+
+/// Checks a directory for a new storage node, which need not exist. Returns a warning if it is on the disk of the system.
+///
+/// # Errors
+/// Its own disk is not mounted.
+pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, Failure> {
+    let found = path.metadata().or_else(|_| local_file::directory_of(path).metadata());
+    if !found.is_ok_and(|found| is_of_system(found.dev(), Some(machine.root()))) {
+        return Ok(None);
+    }
+    let files = fs::read_dir(machine.root()).into_iter().flatten().flatten().map(|entry| entry.path());
+    let recorded =
+        files.filter(|file| file.extension().is_some_and(|it| it == EXTENSION)).filter_map(|file| fs::read(file).ok());
+    // The path has no links, but a line of fstab may.
+    let listed = read_table(FSTAB).into_iter().map(|point| point.canonicalize().unwrap_or(point));
+    let expected = recorded.map(|bytes| OsString::from_vec(bytes).into()).chain(listed);
+    let Some(missing) = missing(path, expected, &read_table(MOUNTED)) else { return Ok(Some(warning(path))) };
+    let message = format!("nothing is mounted at {}, so chunks would go to the disk of the system", missing.display());
+    Err(Failure::new(FailureKind::Refused, message).hint("mount the disk there; for a trial, add --same-disk"))
+}
+
+/// Remembers where the disk with the directory `data` of a node is mounted.
+pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
+    let Some(point) = deepest(data, read_table(MOUNTED)) else { return Ok(()) };
+    let (file, bytes) = (machine.path(format!("{node}.{EXTENSION}")), point.as_os_str().as_bytes());
+    if fs::read(&file).is_ok_and(|old| old == bytes) { Ok(()) } else { local_file::replace(&file, bytes, 0o644) }
+}
+
+/// Returns the expected mount point at or above `path` that is below the file system which has `path` now.
+fn missing(path: &Path, expected: impl IntoIterator<Item = PathBuf>, mounted: &[PathBuf]) -> Option<PathBuf> {
+    let present = deepest(path, mounted.to_vec()).unwrap_or_else(|| "/".into());
+    deepest(path, expected).filter(|expected| !present.starts_with(expected))
+}
+
+fn deepest(path: &Path, points: impl IntoIterator<Item = PathBuf>) -> Option<PathBuf> {
+    points.into_iter().filter(|point| point.is_absolute() && path.starts_with(point)).max()
+}
+
+fn read_table(path: &str) -> Vec<PathBuf> {
+    mount_points(&fs::read(path).unwrap_or_default())
+}
+
+/// Returns the second field of each line of a table in the format of fstab(5).
+fn mount_points(table: &[u8]) -> Vec<PathBuf> {
+    let point = |line: &[u8]| {
+        let mut fields = line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty());
+        fields.next().filter(|device| !device.starts_with(b"#"))?;
+        fields.next().map(unescape)
+    };
+    table.split(|byte| *byte == b'\n').filter_map(point).collect()
+}
+
+/// Replaces each backslash with three octal digits by its byte.
+fn unescape(mut field: &[u8]) -> PathBuf {
+    let mut bytes = Vec::new();
+    while let [first, rest @ ..] = field {
+        let digits = rest.get(..3).filter(|_| *first == b'\\');
+        let escaped = digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
+        bytes.push(escaped.unwrap_or(*first));
+        field = if escaped.is_some() { &rest[3..] } else { rest };
+    }
+    OsString::from_vec(bytes).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_missing_if_it_should_be_mounted_below_the_file_system_that_has_the_directory() {
+        let fstab = b"# /dev/old /srv ext4\nUUID=1 / ext4\n/dev/a\t/var  xfs\n/dev/b /mnt/disk\\0401/ xfs nofail\n/dev/c none swap\n/dev/d /var/d xfs\n";
+        let mounted = mount_points(b"/dev/root / ext4 rw 0 0\n/dev/a /var xfs rw 0 0\n");
+        let missing = |path: &str| missing(Path::new(path), mount_points(fstab), &mounted);
+        assert_eq!(missing("/mnt/disk 1"), Some("/mnt/disk 1".into()));
+        assert_eq!(missing("/mnt/disk 1/dfs"), Some("/mnt/disk 1".into()));
+        assert_eq!(missing("/var/d/dfs"), Some("/var/d".into()));
+        assert_eq!(["/mnt/disk 10", "/srv/dfs", "/var/dfs"].map(missing), [None, None, None]);
+    }
+}

@@ -1,7 +1,7 @@
 //! Tells a disk from the empty directory in which it should be mounted.
 //!
-//! A directory on the file system of the system is suspicious. It is certainly wrong if something should be mounted at it or above it:
-//! because fstab says so, or because a node has found its disk there before.
+//! A directory is wrong if something should be mounted at it or above it, but is not: because fstab says so, or because a node has
+//! found its disk there before. Any other directory on the disk of the system is only suspicious.
 
 use crate::directory::MachineDirectory;
 use dfs_client::failure::{Failure, FailureKind};
@@ -36,18 +36,17 @@ pub fn warning(path: &Path) -> String {
 /// # Errors
 /// Its own disk is not mounted.
 pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, Failure> {
-    let found = path.metadata().or_else(|_| local_file::directory_of(path).metadata());
-    if !found.is_ok_and(|found| is_of_system(found.dev(), Some(machine.root()))) {
-        return Ok(None);
-    }
     let files = fs::read_dir(machine.root()).into_iter().flatten().flatten().map(|entry| entry.path());
     let recorded =
         files.filter(|file| file.extension().is_some_and(|it| it == EXTENSION)).filter_map(|file| fs::read(file).ok());
     // The path has no links, but a line of fstab may.
     let listed = read_table(FSTAB).into_iter().map(|point| point.canonicalize().unwrap_or(point));
     let expected = recorded.map(|bytes| OsString::from_vec(bytes).into()).chain(listed);
-    let Some(missing) = missing(path, expected, &read_table(MOUNTED)) else { return Ok(Some(warning(path))) };
-    let message = format!("nothing is mounted at {}, so chunks would go to the disk of the system", missing.display());
+    let Some(missing) = missing(path, expected, &read_table(MOUNTED)) else {
+        let found = path.metadata().or_else(|_| local_file::directory_of(path).metadata());
+        return Ok(found.is_ok_and(|found| is_of_system(found.dev(), Some(machine.root()))).then(|| warning(path)));
+    };
+    let message = format!("nothing is mounted at {}, so chunks would go to the wrong disk", missing.display());
     Err(Failure::new(FailureKind::Refused, message).hint("mount the disk there; for a trial, add --same-disk"))
 }
 

@@ -125,7 +125,7 @@ impl NewDirectory {
         })
     }
 
-    /// Checks the file system as [`DiskSpace::check`] does.
+    /// Fails if a node with this `reserve` could never store a chunk in the file system. Returns a warning if it cannot now.
     pub fn check_space(&self, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
         let existing = if self.path.exists() { self.path() } else { local_file::directory_of(&self.path) };
         let space = DiskSpace::of(existing).map_err(|cause| Failure::local_file("read", existing, &cause))?;

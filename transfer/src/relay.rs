@@ -9,7 +9,8 @@ use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Re
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AttributeChange, BucketName, BucketRefusal, Digests, EtagPattern, ExtendedAttributes, ExtendedChange, FileTarget,
-    FileType, NewObject, ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange,
+    FileType, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, ObjectCondition, ObjectKey, ObjectProperties,
+    OpenObject, PartRange,
 };
 use tokio::sync::Mutex;
 
@@ -70,10 +71,17 @@ impl<'a> Relay<'a> {
         Ok(copy)
     }
 
-    /// True if `source` has an ETag that a copy with the name of `target` would get, but `target` has another one.
-    pub(crate) async fn lacks_etag(&self, source: &FileInfo, target: &FileInfo) -> Result<bool, ClientError> {
+    /// True if `target` is an object whose ETag, headers or user metadata are not those of `source`. As in S3, these belong to a
+    /// version of the object, so only a new copy changes them.
+    pub(crate) async fn is_other_object(&self, source: &FileInfo, target: &FileInfo) -> Result<bool, ClientError> {
         if self.to.key(&target.name).await?.is_none() {
             return Ok(false);
+        }
+        let describes_bytes = |(name, _): &(&String, &Vec<u8>)| {
+            name.starts_with(HEADER_ATTRIBUTE) || name.starts_with(METADATA_ATTRIBUTE)
+        };
+        if source.extended.0.iter().filter(describes_bytes).ne(target.extended.0.iter().filter(describes_bytes)) {
+            return Ok(true);
         }
         let Some(wanted) = self.from.digests(source).await? else { return Ok(false) };
         Ok(self.to.digests(target).await?.is_none_or(|found| found.etag != wanted.etag))

@@ -116,7 +116,7 @@ impl<'a> FileUpdates<'a> {
         if found.is_some() && first.is_some_and(|first| first.identity == found) {
             return Ok((found, Outcome::Unchanged.into()));
         }
-        let is_stale = self.lacks_etag(step).await? || step.needs_comparison && !self.is_equal(step).await?;
+        let is_stale = self.is_other_object(step).await? || step.needs_comparison && !self.is_equal(step).await?;
         let change = if is_stale { FileChange::Copy } else { step.change };
         if let Route::Download { saver, .. } = &self.route
             && (change == FileChange::Copy || first.is_some())
@@ -138,11 +138,11 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
-    /// True if the target is an object with another ETag than its source. Only a new copy changes that.
-    async fn lacks_etag(&self, step: &FileStep) -> Result<bool, ClientError> {
+    /// See [`Relay::is_other_object`].
+    async fn is_other_object(&self, step: &FileStep) -> Result<bool, ClientError> {
         match (&self.route, &step.target) {
             (Route::BetweenClusters { relay, .. }, Some(target)) if step.change != FileChange::Copy => {
-                relay.lacks_etag(stored(&step.source), stored(target)).await
+                relay.is_other_object(stored(&step.source), stored(target)).await
             }
             _ => Ok(false),
         }

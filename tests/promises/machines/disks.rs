@@ -284,8 +284,10 @@ fn a_user_without_a_cluster_sees_that_of_the_machine() {
         command.env("HOME", site.path("other"));
         CommandResult::run(command)
     };
-    assert!(run(1, "status").succeeds().stdout.contains("metadata-1"));
-    assert!(run(1, "nodes").succeeds().stdout.contains("storage-1"));
+    // These commands wait only five seconds for a leader, which a busy machine can miss.
+    for (line, text) in [("status", "metadata-1"), ("nodes", "storage-1")] {
+        wait_until(line, || matches!(run(1, line), shown if shown.code == 0 && shown.stdout.contains(text)));
+    }
     run(1, "status --cluster ./none").fails(3, "none");
     run(2, "status").fails(3, "cluster");
 }

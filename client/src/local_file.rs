@@ -6,10 +6,12 @@ use dfs_core::time::FileTime;
 use dfs_transport::world::World;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use rustix::io::Errno;
+use std::ffi::OsString;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// Returns the permissions that new files of this process do not get (umask(2)). Call this before any thread starts, because the
@@ -149,6 +151,19 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     world.scope.blocking(work).await.map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
+}
+
+/// Decodes a path in fstab(5) or in the table of mounts. A backslash with three octal digits stands for one byte.
+#[must_use]
+pub fn unescape_mount_path(mut field: &[u8]) -> PathBuf {
+    let mut bytes = Vec::new();
+    while let [first, rest @ ..] = field {
+        let digits = rest.get(..3).filter(|_| *first == b'\\');
+        let escaped = digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
+        bytes.push(escaped.unwrap_or(*first));
+        field = if escaped.is_some() { &rest[3..] } else { rest };
+    }
+    OsString::from_vec(bytes).into()
 }
 
 #[cfg(test)]

@@ -76,21 +76,9 @@ fn mount_points(table: &[u8]) -> Vec<PathBuf> {
     let point = |line: &[u8]| {
         let mut fields = line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty());
         fields.next().filter(|device| !device.starts_with(b"#"))?;
-        fields.next().map(unescape)
+        fields.next().map(local_file::unescape_mount_path)
     };
     table.split(|byte| *byte == b'\n').filter_map(point).collect()
-}
-
-/// Replaces each backslash with three octal digits by its byte.
-fn unescape(mut field: &[u8]) -> PathBuf {
-    let mut bytes = Vec::new();
-    while let [first, rest @ ..] = field {
-        let digits = rest.get(..3).filter(|_| *first == b'\\');
-        let escaped = digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
-        bytes.push(escaped.unwrap_or(*first));
-        field = if escaped.is_some() { &rest[3..] } else { rest };
-    }
-    OsString::from_vec(bytes).into()
 }
 
 #[cfg(test)]

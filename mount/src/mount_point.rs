@@ -2,12 +2,12 @@
 
 use crate::error::MountError;
 use crate::limit::REQUEST_BYTES_MAX;
+use dfs_client::local_file::unescape_mount_path;
 use dfs_core::id::ClusterId;
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::name::NameBytes;
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -93,10 +93,10 @@ impl MountPoint {
         for line in fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n') {
             let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
             let [_, _, device, root, path, ref rest @ ..] = fields[..] else { continue };
-            let (path, device) = (unescape(path), String::from_utf8_lossy(device).into_owned());
+            let (path, device) = (unescape_mount_path(path), String::from_utf8_lossy(device).into_owned());
             mounts.retain(|earlier| earlier.path != path);
             if rest.windows(2).any(|pair| pair == [&b"-"[..], b"fuse.dfs"]) {
-                mounts.push(MountPoint { path, device, root: unescape(root) });
+                mounts.push(MountPoint { path, device, root: unescape_mount_path(root) });
             }
         }
         mounts
@@ -156,17 +156,6 @@ impl MountPoint {
         let _ =
             fs::write(format!("/sys/class/bdi/{}/read_ahead_kb", self.device), (REQUEST_BYTES_MAX / 1024).to_string());
     }
-}
-
-/// Decodes a path in the table of mounts. Each backslash there begins the three octal digits of a byte.
-fn unescape(field: &[u8]) -> PathBuf {
-    let mut parts = field.split(|byte| *byte == b'\\');
-    let mut bytes = parts.next().unwrap_or_default().to_vec();
-    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
-        bytes.extend(str::from_utf8(digits).ok().and_then(|digits| u8::from_str_radix(digits, 8).ok()));
-        bytes.extend(rest);
-    }
-    OsStr::from_bytes(&bytes).into()
 }
 
 /// Checks that a cluster can be mounted on a directory, and returns its real path. Removes a mount whose process has died.

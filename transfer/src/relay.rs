@@ -9,8 +9,7 @@ use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Re
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AttributeChange, BucketName, BucketRefusal, Digests, EtagPattern, ExtendedAttributes, ExtendedChange, FileTarget,
-    FileType, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, ObjectCondition, ObjectKey, ObjectProperties,
-    OpenObject, PartRange,
+    FileType, NewObject, ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
 };
 use tokio::sync::Mutex;
 
@@ -77,10 +76,8 @@ impl<'a> Relay<'a> {
         if self.to.key(&target.name).await?.is_none() {
             return Ok(false);
         }
-        let describes_bytes = |(name, _): &(&String, &Vec<u8>)| {
-            name.starts_with(HEADER_ATTRIBUTE) || name.starts_with(METADATA_ATTRIBUTE)
-        };
-        if source.extended.0.iter().filter(describes_bytes).ne(target.extended.0.iter().filter(describes_bytes)) {
+        let is_fixed = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
+        if source.extended.0.iter().filter(is_fixed).ne(target.extended.0.iter().filter(is_fixed)) {
             return Ok(true);
         }
         let Some(wanted) = self.from.digests(source).await? else { return Ok(false) };

@@ -18,6 +18,12 @@ pub const METADATA_ATTRIBUTE: &str = "user.s3.meta.";
 /// Begins the name of the extended attribute of each stored HTTP header, such as `content-type`.
 pub const HEADER_ATTRIBUTE: &str = "user.s3.header.";
 
+/// Returns true if an extended attribute is a header or user metadata. A client may need these to read the bytes of an object.
+#[must_use]
+pub fn describes_bytes(attribute: &str) -> bool {
+    attribute.starts_with(HEADER_ATTRIBUTE) || attribute.starts_with(METADATA_ATTRIBUTE)
+}
+
 /// Names an object. Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is no bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectKey {

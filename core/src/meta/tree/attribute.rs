@@ -6,7 +6,7 @@ use crate::meta::inode::{description, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{ChangeOwner, FileInfo, FileTarget, HEADER_ATTRIBUTE, ListEntry, METADATA_ATTRIBUTE, SetAttributes};
+use crate::model::{ChangeOwner, FileInfo, FileTarget, ListEntry, SetAttributes, describes_bytes};
 use crate::refusal::Refusal;
 
 /// Returns the file or directory that a request names, if there is one.
@@ -48,7 +48,6 @@ fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<Fi
 pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntry, MetadataError> {
     let (id, name, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
     // A client may need the headers and the metadata of an object to read its bytes. So a lock covers them too.
-    let describes_bytes = |name: &str| name.starts_with(HEADER_ATTRIBUTE) || name.starts_with(METADATA_ATTRIBUTE);
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
         retention::check_unlocked(tx, &record, false)?;
     }

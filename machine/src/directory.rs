@@ -8,6 +8,8 @@ use super::file::{HEADING, MachineFile, MachineNode};
 use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
 use crate::Program;
+use crate::system::Lock;
+use crate::system::{Linux, System};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::ClusterId;
@@ -16,10 +18,11 @@ use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
 use dfs_transport::world::World;
 use std::fmt::Display;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -43,6 +46,7 @@ pub struct MachineDirectory {
     /// The ids with which the program works.
     pub privileges: Privileges,
     pub(crate) program: Program,
+    pub(crate) system: Arc<dyn System>,
 }
 
 impl MachineDirectory {
@@ -80,7 +84,16 @@ impl MachineDirectory {
             return Err(Failure::new(FailureKind::Denied, message)
                 .hint("run this as root, or choose another directory with --dir"));
         }
-        Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program })
+        Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program, system: Arc::new(Linux) })
+    }
+
+    /// Returns a directory on another `system` than the real one. The process keeps its user.
+    pub fn on(system: Arc<dyn System>, path: PathBuf, program: Program) -> MachineDirectory {
+        MachineDirectory { path, privileges: Privileges::unchanged(), program, system }
+    }
+
+    fn lock_file(&self, name: &str) -> LockFile {
+        LockFile { path: self.path(name), system: self.system.clone() }
     }
 
     pub(crate) fn note(&self, text: impl Display) {
@@ -105,17 +118,17 @@ impl MachineDirectory {
     /// Waits until no other command and no service changes the directory, and keeps them from it until the file is closed.
     ///
     /// The wait has no limit, because the caller may have changed the cluster already.
-    pub async fn lock(&self) -> Result<File, Failure> {
-        let lock = LockFile(self.path("lock"));
+    pub async fn lock(&self) -> Result<Lock, Failure> {
+        let lock = self.lock_file("lock");
         if let Ok(acquired) = timeout(SILENT_WAIT, lock.acquire()).await {
             return acquired;
         }
-        self.note(format_args!("waiting for another command that has locked {}", lock.0.display()));
+        self.note(format_args!("waiting for another command that has locked {}", lock.path.display()));
         lock.acquire().await
     }
 
     /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again. Fails if the machine has left its cluster since `known` was read.
-    pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(File, MachineFile), Failure> {
+    pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(Lock, MachineFile), Failure> {
         let (lock, file) = (self.lock().await?, self.read()?);
         if !file.is_same_host(known) {
             return Err(Failure::new(
@@ -129,21 +142,18 @@ impl MachineDirectory {
 
     /// Returns the lock that the service holds while it runs.
     pub fn service_lock(&self) -> LockFile {
-        LockFile(self.path("service.lock"))
+        self.lock_file("service.lock")
     }
 
     /// Returns the lock that a node holds while it runs. A gateway takes it when it has its port; any other node cannot start without it.
     pub fn node_lock(&self, name: impl Display) -> LockFile {
-        LockFile(self.path(format!("{name}.lock")))
+        self.lock_file(&format!("{name}.lock"))
     }
 
     /// Reads `machine.toml`. Returns `None` if the machine is in no cluster.
     pub fn find(&self) -> Result<Option<MachineFile>, Failure> {
         let path = self.path(FILE);
-        let text = match fs::read_to_string(&path) {
-            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|cause| Failure::local_file("read", &path, &cause))?,
-        };
+        let Some(text) = read_text(&*self.system, &path)? else { return Ok(None) };
         toml::from_str(&text).map(Some).map_err(|error| {
             let line =
                 error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().matches('\n').count() + 1;
@@ -159,7 +169,7 @@ impl MachineDirectory {
 
     /// Fails while `init` has not finished.
     pub fn check_initialised(&self) -> Result<(), Failure> {
-        if self.path(INITIALISING).exists() {
+        if self.system.has(&self.path(INITIALISING)) {
             return Err(Failure::new(FailureKind::NotFound, "`dfs-cli init` has not finished on this machine")
                 .hint("run it again"));
         }
@@ -169,7 +179,7 @@ impl MachineDirectory {
     /// Replaces `machine.toml` durably. The caller holds the lock.
     pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
         let text = toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
-        local_file::replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
+        self.system.replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
     /// Changes `machine.toml` under the lock. A change without effect needs no lock.
@@ -195,7 +205,7 @@ impl MachineDirectory {
 
     /// Removes a file durably, if it exists.
     pub fn remove(&self, name: &str) -> Result<(), Failure> {
-        match fs::remove_file(self.path(name)).and_then(|()| local_file::sync_directory(&self.path)) {
+        match self.system.remove(&self.path(name)) {
             Err(cause) if cause.kind() != ErrorKind::NotFound => {
                 Err(Failure::local_file("remove", &self.path(name), &cause))
             }
@@ -213,23 +223,23 @@ impl MachineDirectory {
 
     /// Reads the private key with this name. Returns `None` if there is none.
     pub fn key(&self, name: impl Display) -> Result<Option<OwnKey>, Failure> {
-        read_key(&self.path(format!("{name}.key")))
+        read_key(&*self.system, &self.path(format!("{name}.key")))
     }
 
     /// Stores a private key under this name, with mode 0600.
     pub fn write_key(&self, name: impl Display, key: OwnKey) -> Result<(), Failure> {
-        local_file::replace(&self.path(format!("{name}.key")), key.to_pem().as_bytes(), 0o600)
+        self.system.replace(&self.path(format!("{name}.key")), key.to_pem().as_bytes(), 0o600)
     }
 
     /// Writes certificates in DER to the file `NAME.pem`.
     pub fn write_certificate(&self, name: impl Display, chain: &[Vec<u8>]) -> Result<(), Failure> {
-        local_file::replace(&self.path(format!("{name}.pem")), certificates_pem(chain).as_bytes(), 0o644)
+        self.system.replace(&self.path(format!("{name}.pem")), certificates_pem(chain).as_bytes(), 0o644)
     }
 
     /// Reads the key and the certificate with this name.
     pub fn identity(&self, name: impl Display) -> Result<Identity, Failure> {
         let [certificate, key] = ["pem", "key"].map(|kind| self.path(format!("{name}.{kind}")));
-        Identity::load(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
+        self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
             Failure::new(FailureKind::LocalFile, error)
                 .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
         })
@@ -266,15 +276,17 @@ impl MachineDirectory {
 }
 
 /// Reads a file with a private key. Returns `None` if it does not exist.
-pub fn read_key(path: &Path) -> Result<Option<OwnKey>, Failure> {
-    match fs::read_to_string(path) {
-        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
-        Err(cause) => Err(Failure::local_file("read", path, &cause)),
-        Ok(text) => OwnKey::from_pem(&text).map(Some).ok_or_else(|| {
-            Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
-                .hint("move it away, and try again")
-        }),
-    }
+pub fn read_key(system: &dyn System, path: &Path) -> Result<Option<OwnKey>, Failure> {
+    let damaged = || {
+        Failure::new(FailureKind::LocalFile, format!("{} is damaged", path.display()))
+            .hint("move it away, and try again")
+    };
+    read_text(system, path)?.map(|text| OwnKey::from_pem(&text).ok_or_else(damaged)).transpose()
+}
+
+fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure> {
+    let bytes = system.find(path).map_err(|cause| Failure::local_file("read", path, &cause))?;
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Returns the name of the machine with this directory in `cluster`, if it has joined that one, as far as this user can see.

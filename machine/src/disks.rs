@@ -5,6 +5,7 @@ use crate::disk::NamedPath;
 use crate::enrolment::{Enrolment, Waivers};
 use crate::file::{MachineFile, MachineNode};
 use crate::probe::DiskCondition;
+pub use crate::retirement::Removal;
 use crate::retirement::retire;
 use crate::{network, original, probe, serve};
 use dfs_client::failure::{Failure, FailureKind};
@@ -71,7 +72,7 @@ impl DiskChoice {
             DiskChoice::Node(name) => (nodes().find(|node| node.name == *name), name.to_string()),
             DiskChoice::Directory(named) => {
                 let path = named.path();
-                let found = with(std::path::absolute(path).ok()).or_else(|| with(path.canonicalize().ok()));
+                let found = with(std::path::absolute(path).ok()).or_else(|| with(directory.system.resolve(path).ok()));
                 (found, path.display().to_string())
             }
         };
@@ -143,19 +144,8 @@ pub async fn add(
     if enrolment.is_empty() {
         return Ok((enrolment.file, false));
     }
-    enrolment.check_nodes(client, waivers).await?;
+    enrolment.check_nodes(world, client, waivers).await?;
     Ok((enrolment.complete(world, client).await?, true))
-}
-
-/// How a node has left the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removal {
-    /// All its chunks have their copies elsewhere, so its disk can be wiped.
-    Drained,
-    /// Another command had removed it. Its disk may have the only copies of chunks.
-    Earlier,
-    /// It has never registered, and cannot any more.
-    Unregistered,
 }
 
 /// Moves all data off a disk, and removes its node.
@@ -178,12 +168,7 @@ pub async fn remove(
     directory.write(&file)?;
     directory.remove_identity(node.name)?;
     // If another command has removed the node, a new one may have its port.
-    let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
+    let is_stopped = || removed.is_empty() || network::bind(world, &file, node.port).is_ok();
     serve::wait_for_stop(directory, &removed, is_stopped).await?;
-    let removal = match retirement.drained.contains(&node.name) {
-        true => Removal::Drained,
-        false if retirement.locks.is_empty() => Removal::Earlier,
-        false => Removal::Unregistered,
-    };
-    Ok((node.name, removal))
+    Ok((node.name, retirement.removals[&node.name]))
 }

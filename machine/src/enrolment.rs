@@ -58,6 +58,7 @@ impl HostOptions {
     /// Describes a new machine without nodes. `peer` is a metadata node of the cluster.
     pub async fn describe(
         &self,
+        world: &World,
         cluster: ClusterId,
         metadata: Vec<HostAddress>,
         peer: Option<SocketAddr>,
@@ -82,7 +83,7 @@ impl HostOptions {
             zone: self.zone.clone().unwrap_or_default(),
             rack: self.rack.clone().unwrap_or_default(),
             address,
-            listen: network::listen_address(address).await,
+            listen: network::listen_address(world, address),
             port: self.port.unwrap_or(network::PORT_DEFAULT),
             metadata,
             nodes: Vec::new(),
@@ -140,10 +141,10 @@ impl<'d> Enrolment<'d> {
 
     /// Adds a storage node for each of these directories that has none yet.
     pub fn add_disks(&mut self, paths: &[NamedPath], same_disk: bool) -> Result<(), Failure> {
-        let privileges = self.directory.privileges;
         let present: Vec<PathBuf> =
             self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
-        let mut new = paths.iter().map(|path| NewDirectory::named(path, privileges)).collect::<Result<Vec<_>, _>>()?;
+        let mut new =
+            paths.iter().map(|path| NewDirectory::named(path, self.directory)).collect::<Result<Vec<_>, _>>()?;
         new.retain(|disk| present.iter().all(|path| path != disk.path()));
         if new.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
@@ -174,17 +175,14 @@ impl<'d> Enrolment<'d> {
     }
 
     /// Checks that no other program has the ports.
-    pub async fn check_free(&self) -> Result<(), Failure> {
-        for (_, port) in self.udp_ports() {
-            network::bind(&self.file, port).await?;
-        }
-        Ok(())
+    pub fn check_free(&self, world: &World) -> Result<(), Failure> {
+        self.udp_ports().into_iter().try_for_each(|(_, port)| network::bind(world, &self.file, port).map(drop))
     }
 
     /// Checks that the new nodes can run: their ports are free, this build has the format level of the cluster, and the metadata leader
     /// can reach them.
-    pub async fn check_nodes(&self, client: &Client, waivers: Waivers) -> Result<(), Failure> {
-        self.check_free().await?;
+    pub async fn check_nodes(&self, world: &World, client: &Client, waivers: Waivers) -> Result<(), Failure> {
+        self.check_free(world)?;
         // A gateway is a client, and those of the release before keep working.
         if !self.udp_ports().is_empty() {
             let level = client.joining().probe(Vec::new()).await?.level;
@@ -195,7 +193,7 @@ impl<'d> Enrolment<'d> {
         if waivers.closed_ports {
             return Ok(());
         }
-        let closed = network::closed_ports(client, &self.file, &self.udp_ports()).await?;
+        let closed = network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
         if closed.is_empty() {
             return Ok(());
         }
@@ -278,7 +276,7 @@ impl<'d> Enrolment<'d> {
             let (data, disk) = match node.disk {
                 Some(disk) => Some((disk.path().to_owned(), disk)),
                 None if node.role == Role::Metadata => {
-                    let disk = NewDirectory::of_service(&directory.path(name.to_string()), directory.privileges)?;
+                    let disk = NewDirectory::of_service(&directory.path(name.to_string()), directory)?;
                     Some((name.to_string().into(), disk))
                 }
                 None => None,

@@ -55,10 +55,10 @@ impl Founding {
                 .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
         }
         let root = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
-        let mut enrolment = Enrolment::new(directory, self.host.describe(ClusterId(0), Vec::new(), None).await?);
+        let mut enrolment = Enrolment::new(directory, self.host.describe(world, ClusterId(0), Vec::new(), None).await?);
         enrolment.add(Role::Metadata, enrolment.file.port);
         enrolment.add_disks(&self.data, self.same_disk)?;
-        enrolment.check_free().await?;
+        enrolment.check_free(world)?;
 
         local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
         directory.privileges.as_caller(|| root.write(&self.recovery_key)).inspect_err(|_| {

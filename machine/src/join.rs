@@ -77,7 +77,7 @@ impl Joining {
         let peer = leadership.leader.or(leadership.members.first().copied()).map(|member| member.address);
         let (file, is_new) = match known {
             Some(file) => (file, false),
-            None => (self.host.describe(invitation.cluster, invitation.addresses.clone(), peer).await?, true),
+            None => (self.host.describe(world, invitation.cluster, invitation.addresses.clone(), peer).await?, true),
         };
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
         if !is_new && has_metadata && invitation.role == InvitedRole::Metadata {
@@ -85,7 +85,7 @@ impl Joining {
                 .hint("add disks with `dfs-cli disks add`"));
         }
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
-        enrolment.check_nodes(&client, self.waivers).await?;
+        enrolment.check_nodes(world, &client, self.waivers).await?;
         let file = enrolment.complete(world, &client).await?;
         client.close().await;
         Ok((file, true))
@@ -134,7 +134,7 @@ pub async fn join_user(
     let (key, mut joined) = match joined {
         Some(joined) => joined,
         None => {
-            let stored = read_key(&pending)?;
+            let stored = read_key(&crate::system::Linux, &pending)?;
             let key = stored.unwrap_or_else(|| OwnKey::generate(world));
             local_file::replace(&pending, key.to_pem().as_bytes(), 0o600)?;
             let joined = client.joining().join(key, "", &[]).await.inspect_err(|error| {

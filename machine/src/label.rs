@@ -4,13 +4,13 @@
 //! new disk. The node renames it to `NODE` when the cluster has accepted it.
 
 use super::file::text;
+use crate::system::System;
 use dfs_client::failure::Failure;
-use dfs_client::local_file;
 use dfs_core::id::{ClusterId, NodeName};
 use serde::{Deserialize, Serialize};
-use std::io::{self, ErrorKind};
+use std::fmt;
+use std::io::{self};
 use std::path::Path;
-use std::{fmt, fs};
 
 /// The name of the label in a directory that the cluster has not accepted yet.
 pub const NEW: &str = "NEW";
@@ -34,29 +34,29 @@ pub struct DiskLabel {
 
 impl DiskLabel {
     /// Reads the label of a directory. A damaged one counts as absent.
-    pub fn read(directory: &Path) -> io::Result<Option<DiskLabel>> {
+    pub fn read(system: &dyn System, directory: &Path) -> io::Result<Option<DiskLabel>> {
         // A rename between the two reads does not hide the label in this order.
-        let new = read_file(&directory.join(NEW))?;
-        Ok(read_file(&directory.join(SETTLED))?.or(new))
+        let new = read_file(system, &directory.join(NEW))?;
+        Ok(read_file(system, &directory.join(SETTLED))?.or(new))
     }
 
     /// Returns true if this node may start in the directory, although the cluster does not know that disk.
-    pub fn is_new_in(self, directory: &Path) -> bool {
-        read_file(&directory.join(NEW)).is_ok_and(|found| found == Some(self))
+    pub fn is_new_in(self, system: &dyn System, directory: &Path) -> bool {
+        read_file(system, &directory.join(NEW)).is_ok_and(|found| found == Some(self))
     }
 
     /// Gives the node that permission.
-    pub fn write_new(self, directory: &Path) -> Result<(), Failure> {
-        self.write(&directory.join(NEW))
+    pub fn write_new(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
+        self.write(system, &directory.join(NEW))
     }
 
     /// Labels a directory that has got the data of the node in another way.
-    pub fn write_settled(self, directory: &Path) -> Result<(), Failure> {
-        self.write(&directory.join(SETTLED))
+    pub fn write_settled(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
+        self.write(system, &directory.join(SETTLED))
     }
 
-    fn write(self, file: &Path) -> Result<(), Failure> {
-        local_file::replace(file, format!("{self}\n").as_bytes(), 0o644)
+    fn write(self, system: &dyn System, file: &Path) -> Result<(), Failure> {
+        system.replace(file, format!("{self}\n").as_bytes(), 0o644)
     }
 
     /// Names the node, and its cluster if that is not the one of `expected`.
@@ -71,29 +71,25 @@ impl fmt::Display for DiskLabel {
     }
 }
 
-fn read_file(path: &Path) -> io::Result<Option<DiskLabel>> {
+fn read_file(system: &dyn System, path: &Path) -> io::Result<Option<DiskLabel>> {
     let parse = |bytes: Vec<u8>| {
         let (node, cluster) = str::from_utf8(&bytes).ok()?.trim().split_once(SEPARATOR)?;
         Some(DiskLabel { node: node.parse().ok()?, cluster: cluster.parse().ok()? })
     };
-    match fs::read(path) {
-        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(parse),
-    }
+    Ok(system.find(path)?.and_then(parse))
 }
 
 /// Returns true if a node has used this directory, or may begin to.
-pub fn exists(directory: &Path) -> bool {
-    [NEW, SETTLED].iter().any(|name| directory.join(name).exists())
+pub fn exists(system: &dyn System, directory: &Path) -> bool {
+    [NEW, SETTLED].iter().any(|name| system.has(&directory.join(name)))
 }
 
 /// Returns true if a cluster has accepted the node of this directory.
-pub fn is_settled(directory: &Path) -> io::Result<bool> {
-    directory.join(SETTLED).try_exists()
+pub fn is_settled(system: &dyn System, directory: &Path) -> io::Result<bool> {
+    system.exists(&directory.join(SETTLED))
 }
 
 /// Ends the permission to start without data.
-pub fn settle(directory: &Path) -> io::Result<()> {
-    fs::rename(directory.join(NEW), directory.join(SETTLED))?;
-    local_file::sync_directory(directory)
+pub fn settle(system: &dyn System, directory: &Path) -> io::Result<()> {
+    system.rename(&directory.join(NEW), &directory.join(SETTLED))
 }

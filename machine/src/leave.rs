@@ -2,7 +2,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
-use crate::retirement::retire;
+use crate::retirement::{Removal, Retirement, retire};
 use crate::{original, serve};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
@@ -10,19 +10,30 @@ use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{JoinRefusal, MetadataNodeInfo};
 use dfs_transport::world::World;
-use std::fs::File;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+/// The data that a node has left behind.
+#[derive(Clone, Debug)]
+pub struct LeftData {
+    /// The node.
+    pub node: NodeName,
+    /// Where its data is.
+    pub directory: PathBuf,
+    /// How a storage node has left the cluster; absent for a metadata node, and with `force`.
+    pub removal: Option<Removal>,
+}
+
 /// Moves all data off the machine, removes it from the cluster, and deletes its settings and keys. With `force`, does only the last.
-/// Returns each node with the directory in which its data stays.
 pub async fn leave(
     world: &World,
     directory: &MachineDirectory,
     file: MachineFile,
     force: bool,
-) -> Result<Vec<(NodeName, PathBuf)>, Failure> {
-    let (_locks, file) = if force {
-        directory.lock_and_read(&file).await.map(|(lock, file)| (vec![lock], file))?
+) -> Result<Vec<LeftData>, Failure> {
+    let (retirement, file) = if force {
+        let (lock, file) = directory.lock_and_read(&file).await?;
+        (Retirement { removals: BTreeMap::new(), locks: vec![lock] }, file)
     } else {
         let client = directory.client(world, &file)?;
         let outcome = remove_nodes(world, directory, &client, file).await;
@@ -34,31 +45,35 @@ pub async fn leave(
         let data = directory.data_of(node)?;
         // Another cluster may give this machine the same number.
         let aside = data.with_added_extension(format!("of-{}", file.cluster));
-        let has_moved = node.name.role == Role::Metadata && std::fs::rename(&data, &aside).is_ok();
-        Some((node.name, if has_moved { aside } else { data }))
+        let has_moved = node.name.role == Role::Metadata && directory.system.rename(&data, &aside).is_ok();
+        let removal = retirement.removals.get(&node.name).copied();
+        Some(LeftData { node: node.name, directory: if has_moved { aside } else { data }, removal })
     };
     let left = file.nodes.iter().filter_map(put_aside).collect();
     // The service itself has to end: it cannot serve the next cluster.
-    serve::wait_for_stop(directory, &file.nodes, async || false).await.map(|()| left)
+    serve::wait_for_stop(directory, &file.nodes, || false).await.map(|()| left)
 }
 
-/// Removes all nodes and the host from the cluster. Returns the locks to keep until the keys are deleted, and the present `machine.toml`.
+/// Removes all nodes and the host from the cluster. Also returns the present `machine.toml`, whose lock is in the result.
 async fn remove_nodes(
     world: &World,
     directory: &MachineDirectory,
     client: &Client,
     mut file: MachineFile,
-) -> Result<(Vec<File>, MachineFile), Failure> {
+) -> Result<(Retirement, MachineFile), Failure> {
+    let mut drained = BTreeMap::new();
     loop {
         let member = check(client, &file).await?;
         let storage: Vec<_> = file.nodes_of(Role::Storage).collect();
-        let mut locks = retire(world, directory, client, &storage).await?.locks;
+        let mut retirement = retire(world, directory, client, &storage).await?;
+        retirement.removals.extend(drained);
         let (lock, present) = directory.lock_and_read(&file).await?;
         if present.nodes == file.nodes {
-            locks.push(lock);
-            return remove_host(directory, client, &present, member).await.map(|()| (locks, present));
+            retirement.locks.push(lock);
+            return remove_host(directory, client, &present, member).await.map(|()| (retirement, present));
         }
         // Another command has changed the nodes during the drain.
+        drained = retirement.removals.into_iter().filter(|(_, removal)| *removal == Removal::Drained).collect();
         file = present;
     }
 }

@@ -29,7 +29,8 @@ pub mod recovery_key;
 pub mod replace;
 mod retirement;
 pub mod serve;
-mod space;
+pub mod space;
+pub mod system;
 
 use dfs_core::build::Build;
 use std::fmt::Display;

@@ -1,8 +1,9 @@
 //! The lock files in the directory of a machine (flock(2)). A lock ends when its file is closed, also by a crash.
 
+use crate::system::{Lock, LockKind, System};
 use dfs_client::failure::Failure;
-use std::fs::{File, TryLockError};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -11,13 +12,16 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// The path of a lock. The file is created when it is first used.
 #[derive(Debug)]
-pub struct LockFile(pub(super) PathBuf);
+pub struct LockFile {
+    pub(super) path: PathBuf,
+    pub(super) system: Arc<dyn System>,
+}
 
 impl LockFile {
     /// Takes the lock, and waits as long as another process holds it.
-    pub async fn acquire(&self) -> Result<File, Failure> {
+    pub async fn acquire(&self) -> Result<Lock, Failure> {
         loop {
-            if let Some(file) = self.attempt(File::try_lock)? {
+            if let Some(file) = self.attempt(LockKind::Exclusive)? {
                 return Ok(file);
             }
             sleep(RETRY).await;
@@ -25,9 +29,9 @@ impl LockFile {
     }
 
     /// Takes the lock, or returns `None` if another process holds it. Waits only for those that are in [`LockFile::is_held`].
-    pub async fn try_acquire(&self) -> Result<Option<File>, Failure> {
+    pub async fn try_acquire(&self) -> Result<Option<Lock>, Failure> {
         loop {
-            let file = self.attempt(File::try_lock)?;
+            let file = self.attempt(LockKind::Exclusive)?;
             if file.is_some() || self.is_held()? {
                 return Ok(file);
             }
@@ -37,17 +41,11 @@ impl LockFile {
 
     /// Returns true if a process holds the lock. The test uses a shared lock, so that others do not take it for a holder.
     pub fn is_held(&self) -> Result<bool, Failure> {
-        Ok(self.attempt(File::try_lock_shared)?.is_none())
+        Ok(self.attempt(LockKind::Shared)?.is_none())
     }
 
-    fn attempt(&self, lock: fn(&File) -> Result<(), TryLockError>) -> Result<Option<File>, Failure> {
-        let file = File::options().read(true).append(true).create(true).open(&self.0);
-        let file = file.map_err(|cause| Failure::local_file("open", &self.0, &cause))?;
-        match lock(&file) {
-            Ok(()) => Ok(Some(file)),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(cause)) => Err(Failure::local_file("lock", &self.0, &cause)),
-        }
+    fn attempt(&self, kind: LockKind) -> Result<Option<Lock>, Failure> {
+        self.system.try_lock(&self.path, kind).map_err(|cause| Failure::local_file("lock", &self.path, &cause))
     }
 }
 
@@ -59,8 +57,8 @@ mod tests {
     #[tokio::test]
     async fn a_process_that_tests_the_lock_is_not_taken_for_its_holder() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = LockFile(directory.path().join("lock"));
-        let test = lock.attempt(File::try_lock_shared).unwrap();
+        let lock = LockFile { path: directory.path().join("lock"), system: Arc::new(crate::system::Linux) };
+        let test = lock.attempt(LockKind::Shared).unwrap();
         assert!(!lock.is_held().unwrap());
         assert!(lock.try_acquire().now_or_never().is_none(), "it waits for the test");
         drop(test);

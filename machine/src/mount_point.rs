@@ -4,13 +4,12 @@
 //! found its disk there before. Any other directory on the disk of the system is only suspicious.
 
 use crate::directory::MachineDirectory;
+use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
 use dfs_core::id::NodeName;
 use std::ffi::OsString;
-use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The extension of the file in the machine's directory that has the mount point of a node's disk.
@@ -19,11 +18,9 @@ const MOUNTED: &str = "/proc/self/mounts";
 const FSTAB: &str = "/etc/fstab";
 
 /// Returns true if the file system with this device number has `/`, or the directory of the machine.
-pub fn is_of_system(device: u64, machine: Option<&Path>) -> bool {
-    [Some(Path::new("/")), machine]
-        .into_iter()
-        .flatten()
-        .any(|path| path.metadata().is_ok_and(|found| found.dev() == device))
+pub fn is_of_system(system: &dyn System, device: u64, machine: Option<&Path>) -> bool {
+    let mut paths = [Some(Path::new("/")), machine].into_iter().flatten();
+    paths.any(|path| system.file_system(path).is_ok_and(|found| found.device == device))
 }
 
 /// Returns the warning for a directory on such a file system.
@@ -36,15 +33,17 @@ pub fn warning(path: &Path) -> String {
 /// # Errors
 /// Its own disk is not mounted.
 pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, Failure> {
-    let files = fs::read_dir(machine.root()).into_iter().flatten().flatten().map(|entry| entry.path());
-    let recorded =
-        files.filter(|file| file.extension().is_some_and(|it| it == EXTENSION)).filter_map(|file| fs::read(file).ok());
-    // The path has no links, but a line of fstab may.
-    let listed = read_table(FSTAB).into_iter().map(|point| point.canonicalize().unwrap_or(point));
-    let expected = recorded.map(|bytes| OsString::from_vec(bytes).into()).chain(listed);
-    let Some(missing) = missing(path, expected, &read_table(MOUNTED)) else {
-        let found = path.metadata().or_else(|_| local_file::directory_of(path).metadata());
-        return Ok(found.is_ok_and(|found| is_of_system(found.dev(), Some(machine.root()))).then(|| warning(path)));
+    let (system, root) = (&*machine.system, machine.root());
+    let files = system.list(root).unwrap_or_default().into_iter().map(|name| machine.path(name));
+    let recorded = files.filter(|file| file.extension().is_some_and(|it| it == EXTENSION));
+    let recorded = recorded.filter_map(|file| Some(OsString::from_vec(system.read(&file).ok()?).into()));
+    // The path has no links, but a line of fstab may. What is mounted is not touched, because its server may be dead.
+    let mounted = read_table(system, MOUNTED);
+    let listed = read_table(system, FSTAB).into_iter().filter(|point| !mounted.contains(point));
+    let expected = recorded.chain(listed.map(|point| system.resolve(&point).unwrap_or(point)));
+    let Some(missing) = missing(path, expected, &mounted) else {
+        let is_shared = system.file_system_for(path).is_ok_and(|found| is_of_system(system, found.device, Some(root)));
+        return Ok(is_shared.then(|| warning(path)));
     };
     let message = format!("nothing is mounted at {}, so chunks would go to the wrong disk", missing.display());
     Err(Failure::new(FailureKind::Refused, message).hint("mount the disk there; for a trial, add --same-disk"))
@@ -52,9 +51,10 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
 
 /// Remembers where the disk with the directory `data` of a node is mounted.
 pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
-    let Some(point) = deepest(data, read_table(MOUNTED)) else { return Ok(()) };
+    let system = &*machine.system;
+    let Some(point) = deepest(data, read_table(system, MOUNTED)) else { return Ok(()) };
     let (file, bytes) = (machine.path(format!("{node}.{EXTENSION}")), point.as_os_str().as_bytes());
-    if fs::read(&file).is_ok_and(|old| old == bytes) { Ok(()) } else { local_file::replace(&file, bytes, 0o644) }
+    if system.read(&file).is_ok_and(|old| old == bytes) { Ok(()) } else { system.replace(&file, bytes, 0o644) }
 }
 
 /// Returns the expected mount point at or above `path` that is below the file system which has `path` now.
@@ -67,8 +67,8 @@ fn deepest(path: &Path, points: impl IntoIterator<Item = PathBuf>) -> Option<Pat
     points.into_iter().filter(|point| point.is_absolute() && path.starts_with(point)).max()
 }
 
-fn read_table(path: &str) -> Vec<PathBuf> {
-    mount_points(&fs::read(path).unwrap_or_default())
+fn read_table(system: &dyn System, path: &str) -> Vec<PathBuf> {
+    mount_points(&system.read(Path::new(path)).unwrap_or_default())
 }
 
 /// Returns the second field of each line of a table in the format of fstab(5).

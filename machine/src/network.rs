@@ -5,6 +5,7 @@ use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::Role;
 use dfs_core::limit::JOINED_NODES_MAX;
+use dfs_transport::world::{TestSocket, World};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -40,16 +41,16 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
 }
 
 /// Returns the address to bind to. Behind NAT, no interface has the one that others use.
-pub async fn listen_address(address: IpAddr) -> IpAddr {
-    match UdpSocket::bind((address, 0)).await {
+pub fn listen_address(world: &World, address: IpAddr) -> IpAddr {
+    match world.network.bind((address, 0).into()) {
         Err(cause) if cause.kind() == ErrorKind::AddrNotAvailable => wildcard(address),
         _ => address,
     }
 }
 
 /// Takes a UDP port for a check.
-pub async fn bind(file: &MachineFile, port: u16) -> Result<UdpSocket, Failure> {
-    UdpSocket::bind((file.listen, port)).await.map_err(|cause| {
+pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, Failure> {
+    TestSocket::bind(world, (file.listen, port).into()).map_err(|cause| {
         let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
         Failure::new(
             FailureKind::Other,
@@ -61,10 +62,15 @@ pub async fn bind(file: &MachineFile, port: u16) -> Result<UdpSocket, Failure> {
 
 /// Returns those of the ports of this machine that the metadata leader cannot reach. A port is open if its node responds, or if a packet
 /// arrives while no node has it.
-pub async fn closed_ports(client: &Client, file: &MachineFile, ports: &[(Role, u16)]) -> Result<Vec<u16>, Failure> {
+pub async fn closed_ports(
+    world: &World,
+    client: &Client,
+    file: &MachineFile,
+    ports: &[(Role, u16)],
+) -> Result<Vec<u16>, Failure> {
     let mut closed = Vec::new();
     for &(role, port) in ports {
-        closed.push((role, port, bind(file, port).await.ok()));
+        closed.push((role, port, bind(world, file, port).ok()));
     }
     let end = Instant::now() + PROBE_TIME;
     loop {
@@ -76,7 +82,7 @@ pub async fn closed_ports(client: &Client, file: &MachineFile, ports: &[(Role, u
         let mut responded = responded.into_iter();
         closed.retain(|(.., socket)| {
             let has_responded = responded.next() == Some(true);
-            !has_responded && socket.as_ref().is_none_or(|socket| socket.try_recv(&mut [0; 1]).is_err())
+            !has_responded && socket.as_ref().is_none_or(|socket| !socket.has_received())
         });
         if closed.is_empty() || Instant::now() >= end {
             return Ok(closed.into_iter().map(|(_, port, _)| port).collect());

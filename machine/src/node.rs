@@ -14,7 +14,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::build::Build;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{InitialiseCluster, InitialiseError, Node, StartError};
+use dfs_nodes::{Environment, InitialiseCluster, InitialiseError, Node, StartError};
 use dfs_transport::world::Scope;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::path::PathBuf;
@@ -46,60 +46,85 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
 
 /// Runs a node until a signal stops it or the node fails. `background` runs as long as the node. For `fault_file`, see [`follow_faults`].
 pub async fn run(
-    mut settings: NodeSettings,
+    settings: NodeSettings,
     disk: Option<&ServiceDisk>,
     initialisation: Option<Initialisation>,
     build: Build,
     background: impl Future<Output = ()> + Send + 'static,
     fault_file: Option<PathBuf>,
 ) -> Result<(), Failure> {
-    let work = async move {
-        let mut interrupt = Interrupt::listen()?;
-        let mut _lock = None;
-        if let Some(disk) = disk {
-            _lock = Some(disk.lock().await?);
-            disk.check_label()?;
-            settings.may_be_empty = disk.is_new();
-        }
-        let mut environment = environment::open(&settings, build)?;
+    let (mut interrupt, mut tasks) = (Interrupt::listen()?, Vec::new());
+    let open = |settings: &NodeSettings| {
+        let mut environment = environment::open(settings, build)?;
         let scope = environment.world.scope.clone();
-        let _faults =
-            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
-        let _reporting = scope.spawn(background).owned();
-        let node = scope.enter(dfs_nodes::start(settings, environment)).await;
-        let node = node.map_err(|error| match error {
-            StartError::Empty => {
-                let advice = match disk {
-                    Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
-                    None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
-                };
-                Failure::new(FailureKind::LocalFile, error)
-                    .hint(format_args!("check that its disk is mounted; {advice}"))
-            }
-            error => Failure::new(FailureKind::Other, error),
-        })?;
-        let outcome = tokio::select! {
-            () = interrupt.received() => Ok(()),
-            reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
-            failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
-            never = maintain(&node, &scope, disk) => never,
-        };
-        match &outcome {
-            Ok(()) => tracing::info!("shutting down"),
-            Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
-        }
-        // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
-        tokio::select! {
-            stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
-                if stopped.is_err() {
-                    tracing::warn!("the shutdown did not finish within {} s", STOP_TIMEOUT.as_secs());
-                }
-            }
-            () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
-        }
-        outcome
+        tasks.extend(
+            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned()),
+        );
+        tasks.push(scope.spawn(background).owned());
+        Ok(environment)
     };
-    watchdog::watch(work).await
+    watchdog::watch(operate(settings, disk, initialisation, open, async || interrupt.received().await)).await
+}
+
+/// Kills a node that was not stopped.
+struct RunningNode(Option<Node>);
+
+impl Drop for RunningNode {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Node::kill);
+    }
+}
+
+/// Like [`run`], in the environment that `open` returns. `signal` waits for the next request to stop.
+pub async fn operate(
+    mut settings: NodeSettings,
+    disk: Option<&ServiceDisk>,
+    initialisation: Option<Initialisation>,
+    open: impl FnOnce(&NodeSettings) -> Result<Environment, Failure>,
+    mut signal: impl AsyncFnMut(),
+) -> Result<(), Failure> {
+    let mut _lock = None;
+    if let Some(disk) = disk {
+        _lock = Some(disk.lock().await?);
+        disk.check_label()?;
+        settings.may_be_empty = disk.is_new();
+    }
+    let environment = open(&settings)?;
+    let scope = environment.world.scope.clone();
+    let node = scope.enter(dfs_nodes::start(settings, environment)).await;
+    let node = node.map_err(|error| match error {
+        StartError::Empty => {
+            let advice = match disk {
+                Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
+                None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
+            };
+            Failure::new(FailureKind::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
+        }
+        error => Failure::new(FailureKind::Other, error),
+    })?;
+    let mut running = RunningNode(None);
+    let node = &*running.0.insert(node);
+    let outcome = tokio::select! {
+        () = signal() => Ok(()),
+        reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
+        failure = scope.enter(initialise(node, initialisation)) => Err(failure),
+        never = maintain(node, &scope, disk) => never,
+    };
+    match &outcome {
+        Ok(()) => tracing::info!("shutting down"),
+        Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
+    }
+    let Some(node) = running.0.take() else { return outcome };
+    // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
+    tokio::select! {
+        stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
+            if stopped.is_err() {
+                tracing::warn!("the shutdown did not finish within {} s", STOP_TIMEOUT.as_secs());
+            }
+        }
+        () = signal() => tracing::warn!("the shutdown was interrupted"),
+    }
+    outcome
 }
 
 /// Maintains the disk of a node that the service runs. Never returns.

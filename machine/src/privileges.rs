@@ -54,6 +54,11 @@ impl Privileges {
         Ok(privileges)
     }
 
+    /// Returns privileges that never change the ids of a thread.
+    pub(super) fn unchanged() -> Privileges {
+        Privileges { owner: Owner::of_process(), caller: Owner::of_process() }
+    }
+
     /// Returns privileges without those of the caller, for a path that the owner could have chosen.
     pub(super) fn of_owner(self) -> Privileges {
         Privileges { caller: self.owner, ..self }

@@ -4,13 +4,14 @@
 
 use super::label::DiskLabel;
 use super::space::DiskSpace;
+use crate::system::{FileSystem, Linux, System};
 use dfs_client::failure::plain;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -79,17 +80,14 @@ pub fn respond(request: &str) -> DiskCondition {
 
 fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCondition> {
     if let Some(expected) = expected {
-        match DiskLabel::read(directory)? {
+        match DiskLabel::read(&Linux, directory)? {
             None => return Ok(DiskCondition::Unlabelled),
             Some(found) if found != expected => return Ok(DiskCondition::OfOtherNode(found.name_beside(expected))),
             Some(_) => {}
         }
     }
-    Ok(DiskCondition::Works {
-        sync_time: sync_time(directory)?,
-        space: DiskSpace::of(directory)?,
-        device: directory.metadata()?.dev(),
-    })
+    let FileSystem { device, space, .. } = Linux.file_system(directory)?;
+    Ok(DiskCondition::Works { sync_time: sync_time(directory)?, space, device })
 }
 
 /// Returns the median time for which a small write and its fsync block.

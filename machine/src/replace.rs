@@ -7,12 +7,13 @@ use crate::file::{MachineFile, MachineNode};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::mount_point;
 use crate::retirement::{REGISTER_WITHIN, RETRY, check_unused, registration_timeout};
+use crate::system::Lock;
+use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use dfs_transport::world::World;
-use std::fs::File;
 use std::path::PathBuf;
 use tokio::time::{Instant, sleep};
 
@@ -85,10 +86,10 @@ impl Replacement {
     ) -> Result<(NewDirectory, Vec<String>), Failure> {
         let present = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
-            (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory.privileges),
-            (None, DiskChoice::Node(_)) => NewDirectory::of_service(&present, directory.privileges),
+            (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory),
+            (None, DiskChoice::Node(_)) => NewDirectory::of_service(&present, directory),
         }?;
-        self.check_content(&disk, file, file.label_of(node))?;
+        self.check_content(&*directory.system, &disk, file, file.label_of(node))?;
         let is_storage = node.name.role == Role::Storage;
         let others = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
         let others: Vec<_> = others.filter_map(|other| directory.data_of(other)).collect();
@@ -104,9 +105,15 @@ impl Replacement {
     }
 
     /// Checks that the directory is empty, or with `--keep-data` that it has the label `own`.
-    fn check_content(&self, disk: &NewDirectory, file: &MachineFile, own: DiskLabel) -> Result<(), Failure> {
+    fn check_content(
+        &self,
+        system: &dyn System,
+        disk: &NewDirectory,
+        file: &MachineFile,
+        own: DiskLabel,
+    ) -> Result<(), Failure> {
         let shown = disk.path().display();
-        match DiskLabel::read(disk.path()).ok().flatten() {
+        match DiskLabel::read(system, disk.path()).ok().flatten() {
             Some(found) if found != own && file.nodes.iter().any(|node| file.label_of(node) == found) => {
                 Err(Failure::new(FailureKind::AlreadyExists, format_args!("{shown} has the disk of {}", found.node))
                     .hint(MOUNT_ADVICE))
@@ -135,7 +142,7 @@ async fn wait_for_state(
     directory: &MachineDirectory,
     client: &Client,
     node: NodeName,
-) -> Result<(Option<File>, ClusterNodes), Failure> {
+) -> Result<(Option<Lock>, ClusterNodes), Failure> {
     let end = Instant::now() + REGISTER_WITHIN;
     while Instant::now() < end {
         let (lock, nodes) = (directory.node_lock(node).try_acquire().await?, client.admin().nodes().await?);

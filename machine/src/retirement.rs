@@ -4,6 +4,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
+use crate::system::Lock;
 use crate::{drain, label};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::blocking;
@@ -12,7 +13,7 @@ use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::NodeMode;
 use dfs_transport::world::World;
-use std::fs::File;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,15 +29,26 @@ enum Registration {
     Registered,
     Removed,
     /// The cluster does not know the node, and it cannot register while this lock is held.
-    Prevented(File),
+    Prevented(Lock),
+}
+
+/// How a node has left the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// All its chunks have their copies elsewhere, so its disk can be wiped.
+    Drained,
+    /// Another command had removed it. Its disk may have the only copies of chunks.
+    Earlier,
+    /// It has never registered, and cannot any more.
+    Unregistered,
 }
 
 /// What [`retire`] has done.
 pub struct Retirement {
-    /// The nodes whose drain has finished. A node that another command removed may have the only copies of chunks.
-    pub drained: Vec<NodeName>,
+    /// How each node has left.
+    pub removals: BTreeMap<NodeName, Removal>,
     /// The locks of unregistered nodes. Keep them until their keys are deleted.
-    pub locks: Vec<File>,
+    pub locks: Vec<Lock>,
 }
 
 /// Drains and removes these storage nodes.
@@ -53,6 +65,7 @@ pub async fn retire(
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
     let listed = client.admin().nodes().await?.storage;
     let (mut registered, mut locks) = (Vec::new(), Vec::new());
+    let mut removals: BTreeMap<_, _> = nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();
     for node in nodes {
         let is_listed = listed.iter().any(|info| info.address.node == node.name.id);
         let registration =
@@ -63,14 +76,14 @@ pub async fn retire(
             Registration::Prevented(lock) => {
                 check_unused(world, directory, node).await?;
                 locks.push(lock);
+                removals.insert(node.name, Removal::Unregistered);
             }
         }
     }
     drain::begin_drains(client, &registered, directory.program.notes).await?;
-    let mut drained = Vec::new();
     for node in &registered {
         match drain::follow_drain(client, *node, directory.program.notes).await {
-            Ok(()) => drained.push(*node),
+            Ok(()) => drop(removals.insert(*node, Removal::Drained)),
             // Another command has removed it.
             Err(failure) if failure.kind == FailureKind::NotFound => {}
             Err(failure) => return Err(failure),
@@ -79,7 +92,7 @@ pub async fn retire(
     for node in registered {
         client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
     }
-    Ok(Retirement { drained, locks })
+    Ok(Retirement { removals, locks })
 }
 
 /// Waits until a node has registered or does not run. One that has registered begins to drain.
@@ -114,8 +127,8 @@ pub fn registration_timeout(node: NodeName) -> Failure {
 /// Fails if a node that the cluster does not know has used its disk. That happens after a recovery from an older backup.
 /// A disk that cannot be read counts as used.
 pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &MachineNode) -> Result<(), Failure> {
-    let data = directory.data_of(node).unwrap_or_default();
-    if let Ok(Ok(Ok(false))) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&data))).await {
+    let (data, system) = (directory.data_of(node).unwrap_or_default(), directory.system.clone());
+    if let Ok(Ok(Ok(false))) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&*system, &data))).await {
         return Ok(());
     }
     Err(Failure::new(

@@ -8,7 +8,6 @@ mod notifier;
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
-use crate::interrupt::Interrupt;
 use child::Children;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
@@ -42,13 +41,18 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     Ok(file)
 }
 
-/// Runs the nodes of a machine until a signal arrives or the machine leaves its cluster.
-pub async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -> Result<(), Failure> {
+/// Runs the nodes of a machine until the machine leaves its cluster, or a request to stop arrives. `signal` waits for the next one.
+pub async fn serve(
+    world: &World,
+    directory: &MachineDirectory,
+    file: MachineFile,
+    mut signal: impl AsyncFnMut(),
+) -> Result<(), Failure> {
     let lock = directory.service_lock().try_acquire().await?;
     let _lock =
         lock.ok_or_else(|| Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already"))?;
-    let (mut interrupt, mut notifier) = (Interrupt::listen()?, Notifier::from_environment());
-    let (client, mut children) = (directory.client(world, &file)?, Children::new(directory.root()));
+    let mut notifier = Notifier::from_environment();
+    let (client, mut children) = (directory.client(world, &file)?, Children::new(world, directory));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
     children.follow(&file.nodes);
     notifier.send("READY=1");
@@ -78,7 +82,7 @@ pub async fn serve(world: &World, directory: &MachineDirectory, file: MachineFil
     tokio::select! {
         ended = supervise => outcome = ended,
         () = follow_members(world, directory, &file, &client) => {}
-        () = interrupt.received() => tracing::info!("shutting down"),
+        () = signal() => tracing::info!("shutting down"),
     }
     notifier.send("STOPPING=1");
     while !children.are_stopped() {
@@ -87,7 +91,7 @@ pub async fn serve(world: &World, directory: &MachineDirectory, file: MachineFil
         tokio::select! {
             () = sleep(TICK / 5) => {}
             // The children end with this process. That is safe: all acknowledged data is on stable storage.
-            () = interrupt.received() => break,
+            () = signal() => break,
         }
     }
     outcome
@@ -98,11 +102,11 @@ pub async fn serve(world: &World, directory: &MachineDirectory, file: MachineFil
 pub(crate) async fn wait_for_stop(
     directory: &MachineDirectory,
     nodes: &[MachineNode],
-    are_stopped: impl AsyncFn() -> bool,
+    are_stopped: impl Fn() -> bool,
 ) -> Result<(), Failure> {
     let longest = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
     let end = Instant::now() + longest + child::KILL_WITHIN + 4 * TICK;
-    while directory.service_lock().is_held()? && !are_stopped().await {
+    while directory.service_lock().is_held()? && !are_stopped() {
         if Instant::now() >= end {
             let nodes = names(&nodes.iter().map(|node| node.name).collect::<Vec<_>>());
             directory.note(format_args!("warning: the service has not stopped {nodes} yet; see its log"));

@@ -3,27 +3,22 @@
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::unit::ByteCount;
 use serde::{Deserialize, Serialize};
-use std::io;
 use std::path::Path;
 
 /// By default, the setting `reserve_bytes` is this size or this share of the file system, whichever is more.
 const RESERVE_GIB_MIN: u64 = 1;
 const RESERVE_PERCENT: u64 = 5;
 
+/// The space of a file system.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DiskSpace {
-    size: ByteCount,
-    free: ByteCount,
+    /// Its size.
+    pub size: ByteCount,
+    /// What an unprivileged process can still use.
+    pub free: ByteCount,
 }
 
 impl DiskSpace {
-    pub fn of(path: &Path) -> io::Result<DiskSpace> {
-        let found = rustix::fs::statvfs(path)?;
-        let [size, free] =
-            [found.f_blocks, found.f_bavail].map(|blocks| ByteCount(blocks.saturating_mul(found.f_frsize)));
-        Ok(DiskSpace { size, free })
-    }
-
     /// Fails if a storage node with this `reserve` could never store a chunk in `path`. Returns a warning if it cannot now.
     pub fn check(self, path: &Path, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
         let (DiskSpace { size, free }, shown) = (self, path.display());

@@ -18,6 +18,7 @@ mod scope;
 pub use lane::{Delivery, Job, Lane, LaneQueue};
 pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
+use std::task::{Context, Poll, Waker};
 
 use dfs_core::backoff;
 use dfs_core::time::WallTime;
@@ -116,5 +117,27 @@ pub struct World {
 impl fmt::Debug for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("World").field("scope", &self.scope).finish_non_exhaustive()
+    }
+}
+
+/// A UDP socket that only shows whether its port is free, and whether packets reach it.
+#[derive(Debug)]
+pub struct TestSocket(Arc<dyn quinn::AsyncUdpSocket>);
+
+impl TestSocket {
+    /// Takes a port.
+    ///
+    /// # Errors
+    /// The same as for [`Network::bind`].
+    pub fn bind(world: &World, address: SocketAddr) -> io::Result<TestSocket> {
+        world.network.bind(address).map(TestSocket)
+    }
+
+    /// Drops the next packet, and returns true if there was one. Does not wait.
+    #[must_use]
+    pub fn has_received(&self) -> bool {
+        let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), vec![0; u16::MAX.into()]);
+        let (buffers, sources) = (&mut [io::IoSliceMut::new(&mut bytes)], &mut [Default::default()]);
+        matches!(self.0.poll_recv(&mut context, buffers, sources), Poll::Ready(Ok(1..)))
     }
 }

@@ -143,7 +143,7 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
     findings.extend(nodes::check(listed, &own.filter(|name| name.role != Role::Gateway).collect::<Vec<_>>()));
     findings.push(ports_out(client, &nodes).await);
     if let Some(file) = machine {
-        findings.push(ports_in(client, file).await);
+        findings.push(ports_in(world, client, file).await);
     }
     let is_elsewhere = |node: &&(Role, NodeAddress)| machine.is_none_or(|file| node.1.address.ip() != file.address);
     let (role, other) = nodes.iter().find(is_elsewhere).copied().unwrap_or((Role::Metadata, leader));
@@ -169,11 +169,11 @@ async fn ports_out(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
     }
 }
 
-async fn ports_in(client: &Client, file: &MachineFile) -> Finding {
+async fn ports_in(world: &World, client: &Client, file: &MachineFile) -> Finding {
     let nodes = file.nodes.iter().filter(|node| node.name.role != Role::Gateway);
     let ports: Vec<(Role, u16)> = nodes.map(|node| (node.name.role, node.port)).collect();
     let needed = network::ports_to_open(file);
-    match network::closed_ports(client, file, &ports).await {
+    match network::closed_ports(world, client, file, &ports).await {
         Ok(closed) if closed.is_empty() => {
             Finding::ok("ports in", format_args!("the leader reaches all UDP ports; keep {needed} open"))
         }

@@ -35,11 +35,13 @@ pub async fn check(
             return match has_chunks.then(|| space.check(path, reserve)) {
                 Some(Err(failure)) => Finding::failure("disk", failure),
                 Some(Ok(Some(full))) => Finding::warning("disk", full, "add a disk; `dfs-cli df` shows the space"),
-                Some(Ok(None)) if mount_point::is_of_system(device, machine) => Finding::warning(
-                    "disk",
-                    mount_point::warning(path),
-                    "check that its disk is mounted; give each storage node a disk of its own",
-                ),
+                Some(Ok(None)) if mount_point::is_of_system(&crate::system::Linux, device, machine) => {
+                    Finding::warning(
+                        "disk",
+                        mount_point::warning(path),
+                        "check that its disk is mounted; give each storage node a disk of its own",
+                    )
+                }
                 Some(Ok(None)) | None => speed(path, sync_time),
             };
         }

@@ -2,14 +2,13 @@
 
 use crate::directory::{FILE, MachineDirectory};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::system::Lock;
 use crate::{label, mount_point};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file;
 use dfs_core::id::Role;
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::world::Scope;
-use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -37,7 +36,7 @@ impl ServiceDisk {
     }
 
     /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.
-    pub async fn lock(&self) -> Result<File, Failure> {
+    pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
         lock.ok_or_else(|| {
             Failure::new(FailureKind::Other, "the node is being removed, or its last process has not ended")
@@ -52,12 +51,12 @@ impl ServiceDisk {
     }
 
     fn found_label(&self) -> Option<DiskLabel> {
-        DiskLabel::read(&self.path).ok().flatten()
+        DiskLabel::read(&*self.machine.system, &self.path).ok().flatten()
     }
 
     /// Returns true if the node may start without data.
     pub fn is_new(&self) -> bool {
-        self.label.is_new_in(&self.path)
+        self.label.is_new_in(&*self.machine.system, &self.path)
     }
 
     /// Waits until the cluster has accepted the node. Then keeps the label and the copy up to date, and never returns.
@@ -66,7 +65,9 @@ impl ServiceDisk {
             sleep(READY_POLL).await;
         }
         let disk = self.clone();
-        if let Ok(Some(Err(error))) = scope.blocking(move || disk.is_new().then(|| label::settle(&disk.path))).await {
+        if let Ok(Some(Err(error))) =
+            scope.blocking(move || disk.is_new().then(|| label::settle(&*disk.machine.system, &disk.path))).await
+        {
             tracing::warn!(%error, "cannot rename the file NEW in the data directory");
         }
         let disk = self.clone();
@@ -87,12 +88,13 @@ impl ServiceDisk {
 
     /// With the copy and the recovery key, a machine that has lost its system disk can use its data again.
     fn copy_machine_file(&self) -> Result<(), Failure> {
-        let (Ok(text), copy) = (fs::read(self.machine.path(FILE)), self.path.join(FILE)) else { return Ok(()) };
-        if fs::read(&copy).is_ok_and(|old| old == text) {
+        let system = &*self.machine.system;
+        let (Ok(text), copy) = (system.read(&self.machine.path(FILE)), self.path.join(FILE)) else { return Ok(()) };
+        if system.read(&copy).is_ok_and(|old| old == text) {
             return Ok(());
         }
         // An invalid file must not replace a good copy, and a mount point must stay empty.
         let may_copy = self.machine.read().is_ok() && self.found_label() == Some(self.label);
-        if may_copy { local_file::replace(&copy, &text, 0o644) } else { Ok(()) }
+        if may_copy { system.replace(&copy, &text, 0o644) } else { Ok(()) }
     }
 }

@@ -1,13 +1,12 @@
 //! The child processes of the service.
 
+use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
+use crate::system::NodeProcess;
 use dfs_core::backoff::Backoff;
 use dfs_core::id::Role;
-use rustix::process::{Pid, Signal, kill_process};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use dfs_transport::world::{Entropy, World};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,8 +23,8 @@ pub const KILL_WITHIN: Duration = Duration::from_secs(2);
 
 enum ChildState {
     Waiting { until: Instant },
-    Running { process: std::process::Child, since: Instant },
-    Stopping { process: std::process::Child, since: Instant },
+    Running { process: Box<dyn NodeProcess>, since: Instant },
+    Stopping { process: Box<dyn NodeProcess>, since: Instant },
 }
 
 struct Child {
@@ -37,13 +36,14 @@ struct Child {
 
 /// The processes of the nodes of a machine.
 pub struct Children {
-    directory: PathBuf,
+    directory: MachineDirectory,
+    entropy: Entropy,
     children: Vec<Child>,
 }
 
 impl Children {
-    pub fn new(directory: &Path) -> Children {
-        Children { directory: directory.to_owned(), children: Vec::new() }
+    pub fn new(world: &World, directory: &MachineDirectory) -> Children {
+        Children { directory: directory.clone(), entropy: world.entropy.clone(), children: Vec::new() }
     }
 
     /// Stops the nodes that are not `wanted` as they are, and starts the wanted ones that do not run.
@@ -67,7 +67,7 @@ impl Children {
             let name = child.node.name;
             let failure = match &mut child.state {
                 ChildState::Waiting { until } if *until <= Instant::now() => {
-                    match start(&self.directory, &child.node) {
+                    match self.directory.system.start(self.directory.root(), &child.node) {
                         Ok(process) => {
                             child.state = ChildState::Running { process, since: Instant::now() };
                             continue;
@@ -76,16 +76,14 @@ impl Children {
                     }
                 }
                 ChildState::Running { process, since } => {
-                    let Ok(Some(status)) = process.try_wait() else { continue };
+                    let Some(status) = process.exit() else { continue };
                     child.failures *= u32::from(since.elapsed() < STABLE_AFTER);
                     format!("{name} has ended ({status})")
                 }
                 _ => continue,
             };
             child.failures += 1;
-            // The process id spreads the restarts of machines that have failed together.
-            let pause = RESTART_BACKOFF
-                .after(child.failures, u64::from(std::process::id()).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            let pause = RESTART_BACKOFF.after(child.failures, self.entropy.number());
             tracing::warn!("{failure}; it is started again in {:.1} s", pause.as_secs_f64());
             child.state = ChildState::Waiting { until: Instant::now() + pause };
         }
@@ -120,20 +118,19 @@ impl Child {
     fn stop(&mut self) -> bool {
         match std::mem::replace(&mut self.state, ChildState::Waiting { until: Instant::now() }) {
             ChildState::Waiting { .. } => return true,
-            ChildState::Running { process, .. } => {
-                // The process was not waited for, so no other one has its id.
-                let _ = kill_process(Pid::from_child(&process), Signal::TERM);
+            ChildState::Running { mut process, .. } => {
+                process.terminate();
                 self.state = ChildState::Stopping { process, since: Instant::now() };
             }
             ChildState::Stopping { mut process, since } => {
                 let limit = stop_time(self.node.name.role);
-                if !matches!(process.try_wait(), Ok(None)) {
+                if process.exit().is_some() {
                     return true;
                 } else if since.elapsed() > limit + KILL_WITHIN {
                     tracing::error!("{} cannot be killed; its disk probably hangs", self.node.name);
                     return true;
                 } else if since.elapsed() > limit {
-                    let _ = process.kill();
+                    process.kill();
                 }
                 self.state = ChildState::Stopping { process, since };
             }
@@ -145,22 +142,4 @@ impl Child {
 /// Returns how long a node has to stop before it is killed.
 pub fn stop_time(role: Role) -> Duration {
     if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
-}
-
-fn start(directory: &Path, node: &MachineNode) -> std::io::Result<std::process::Child> {
-    // A package may have replaced the program since the service started. A node must not get the new one by a crash.
-    let mut command = Command::new("/proc/self/exe");
-    command
-        .arg0("dfs-cli")
-        .args(["node", node.name.role.word(), "--node", &node.name.id.to_string(), "--machine"])
-        .arg(directory);
-    command.args(["--end-with-parent", &std::process::id().to_string()]);
-    let is_own = |name: &std::ffi::OsString| {
-        ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
-    };
-    for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
-        command.env_remove(name);
-    }
-    // With a process group of its own, a node gets one signal for Ctrl-C, from the service.
-    command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()
 }

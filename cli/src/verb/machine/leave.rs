@@ -7,7 +7,8 @@ use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
-use dfs_machine::leave::leave;
+use dfs_machine::disks::Removal;
+use dfs_machine::leave::{LeftData, leave};
 
 const EXAMPLES: &str = "\
 Example:
@@ -49,8 +50,11 @@ impl LeaveArgs {
             let done =
                 if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };
             note(format_args!("{} {done}, and its service ends; disable it: systemctl disable dfs", file.name));
-            left.iter()
-                .for_each(|(node, data)| note(format_args!("the data of {node} is still in {}", data.display())));
+            for LeftData { node, directory, removal } in left {
+                let keep = "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
+                let keep = if removal == Some(Removal::Earlier) { keep } else { "" };
+                note(format_args!("the data of {node} is still in {}{keep}", directory.display()));
+            }
             Ok(())
         })
     }

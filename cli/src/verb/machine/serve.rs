@@ -5,6 +5,7 @@ use crate::command::runtime;
 use crate::view::logging;
 use clap::Args;
 use dfs_client::failure::Failure;
+use dfs_machine::interrupt::Interrupt;
 use dfs_machine::serve::{prepare, serve};
 use dfs_nodes::settings::{LogFilter, LogFormat};
 
@@ -29,7 +30,8 @@ impl ServeArgs {
         runtime::run(async |world| {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = world.scope.spawn(repeats.report()).owned();
-            serve(&world, &directory, file).await
+            let mut interrupt = Interrupt::listen()?;
+            serve(&world, &directory, file, async || interrupt.received().await).await
         })
     }
 }

@@ -113,7 +113,8 @@ impl RecoverArgs {
             }
             report(&recovered);
             if let Some(directory) = &machine {
-                DiskLabel { node, cluster: directory.read()?.cluster }.write_settled(&settings.data)?;
+                DiskLabel { node, cluster: directory.read()?.cluster }
+                    .write_settled(&dfs_machine::system::Linux, &settings.data)?;
             }
             // The recovery is done, so the advice holds even if this fails.
             let saved = match &admin {

@@ -1,0 +1,116 @@
+//! What the commands and the service use from the operating system, apart from the [`World`](dfs_transport::world::World): small
+//! files, locks, directories for nodes, and child processes. [`Linux`] is the real one, and the simulator has another.
+//!
+//! Deliberately absent: decisions, and the data of nodes, which they reach through their own `Disk`.
+
+mod linux;
+
+pub use linux::Linux;
+
+use crate::file::MachineNode;
+use crate::privileges::{Owner, Privileges};
+use crate::space::DiskSpace;
+use dfs_client::failure::Failure;
+use dfs_transport::identity::{Identity, IdentityError};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fmt::Debug;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A lock that ends when it is dropped, or with its process.
+pub type Lock = Box<dyn Debug + Send + Sync>;
+
+/// Who else may hold a lock at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockKind {
+    /// Nobody.
+    Exclusive,
+    /// Others with a shared lock.
+    Shared,
+}
+
+/// The file system that has a directory.
+#[derive(Clone, Debug)]
+pub struct FileSystem {
+    /// Its device number.
+    pub device: u64,
+    /// Its size, and what is free.
+    pub space: DiskSpace,
+    /// The whole disks below it. A file system without a block device counts as a disk.
+    pub disks: BTreeSet<PathBuf>,
+}
+
+/// The operating system of a machine. All methods block the thread. Each change is atomic, and durable when it returns.
+pub trait System: Debug + Send + Sync + 'static {
+    /// Reads a whole file.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// Returns the names in a directory.
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
+
+    /// Returns true if a file or directory exists.
+    fn exists(&self, path: &Path) -> io::Result<bool>;
+
+    /// Returns an absolute path without links. Its last component need not exist.
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
+
+    /// Creates or replaces a file with these permissions.
+    fn replace(&self, path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure>;
+
+    /// Renames a file or directory within its directory.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Removes a file.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Locks a file, and creates it if needed. Returns `None` if another process is in the way.
+    fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>>;
+
+    /// Reads the certificate of the authority, an own certificate and its key.
+    fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError>;
+
+    /// Describes the file system of a directory that exists.
+    fn file_system(&self, directory: &Path) -> io::Result<FileSystem>;
+
+    /// Fails unless [`System::give`] could give a directory to the service, and the service could reach it.
+    fn check_rights(&self, directory: &Path, privileges: Privileges) -> Result<(), Failure>;
+
+    /// Creates a directory if needed, and lets only `owner` enter it.
+    fn give(&self, directory: &Path, owner: Owner) -> io::Result<()>;
+
+    /// Starts the process of a node of the machine with this directory. It ends with the calling process.
+    fn start(&self, machine: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>>;
+}
+
+/// The process of a node.
+pub trait NodeProcess {
+    /// Returns how the process has ended, or `None` while it runs.
+    fn exit(&mut self) -> Option<String>;
+
+    /// Asks the process to stop.
+    fn terminate(&mut self);
+
+    /// Ends the process at once, unless it hangs on a disk.
+    fn kill(&mut self);
+}
+
+impl dyn System {
+    /// Reads a whole file. Returns `None` if it does not exist.
+    pub(crate) fn find(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        match self.read(path) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Returns true if a file or directory is known to exist.
+    pub(crate) fn has(&self, path: &Path) -> bool {
+        self.exists(path).unwrap_or(false)
+    }
+
+    /// Describes the file system of a directory, or of its parent if it does not exist.
+    pub(crate) fn file_system_for(&self, directory: &Path) -> io::Result<FileSystem> {
+        self.file_system(if self.has(directory) { directory } else { dfs_client::local_file::directory_of(directory) })
+    }
+}

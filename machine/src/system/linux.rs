@@ -1,0 +1,187 @@
+//! The real operating system.
+
+use super::{FileSystem, Lock, LockKind, NodeProcess, System};
+use crate::file::MachineNode;
+use crate::privileges::{Owner, Privileges, user_name};
+use crate::space::DiskSpace;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{self, directory_of, sync_directory};
+use dfs_core::unit::ByteCount;
+use dfs_transport::identity::{Identity, IdentityError};
+use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
+use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+/// Chunks and backups are not encrypted, so only the service may enter a data directory.
+const DATA_MODE: u32 = 0o700;
+
+/// The operating system on which this process runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Linux;
+
+impl System for Linux {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        path.try_exists()
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        match (path.canonicalize(), path.file_name()) {
+            (Err(cause), Some(name))
+                if cause.kind() == ErrorKind::NotFound && !path.with_file_name(name).is_symlink() =>
+            {
+                Ok(directory_of(path).canonicalize()?.join(name))
+            }
+            (found, _) => found,
+        }
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
+        local_file::replace(path, bytes, mode)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to).and_then(|()| sync_directory(directory_of(to)))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path).and_then(|()| sync_directory(directory_of(path)))
+    }
+
+    fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>> {
+        let file = File::options().read(true).append(true).create(true).open(path)?;
+        match if kind == LockKind::Shared { file.try_lock_shared() } else { file.try_lock() } {
+            Ok(()) => Ok(Some(Box::new(file))),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(cause)) => Err(cause),
+        }
+    }
+
+    fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
+        Identity::load(authority, certificate, key)
+    }
+
+    fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
+        let (device, found) = (directory.metadata()?.dev(), rustix::fs::statvfs(directory)?);
+        let [size, free] =
+            [found.f_blocks, found.f_bavail].map(|blocks| ByteCount(blocks.saturating_mul(found.f_frsize)));
+        let disks = whole_disks(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
+        Ok(FileSystem { device, space: DiskSpace { size, free }, disks })
+    }
+
+    fn check_rights(&self, path: &Path, privileges: Privileges) -> Result<(), Failure> {
+        let (shown, parent, service) = (path.display(), directory_of(path), user_name(privileges.owner.user));
+        if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
+            return Err(Failure::new(
+                FailureKind::LocalFile,
+                format!("the user {service} cannot enter {}", parent.display()),
+            )
+            .hint("choose another directory, or let that user pass those above it with chmod o+x"));
+        }
+        let writable = |path: &Path| {
+            accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS)
+                .map_err(|cause| Failure::local_file("write to", path, &cause.into()))
+        };
+        privileges.as_caller(|| match path.metadata().map(|found| found.uid()) {
+            Err(_) => writable(parent),
+            // Root owns the top directory of a new file system.
+            Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => writable(path),
+            Ok(user) => {
+                Err(Failure::new(FailureKind::LocalFile, format!("{shown} belongs to the user {}", user_name(user)))
+                    .hint(format_args!("choose another directory, or run: chown {service} {shown}")))
+            }
+        })
+    }
+
+    fn give(&self, path: &Path, owner: Owner) -> io::Result<()> {
+        match DirBuilder::new().mode(DATA_MODE).create(path) {
+            Err(cause) if cause.kind() != ErrorKind::AlreadyExists => return Err(cause),
+            _ => sync_directory(directory_of(path))?,
+        }
+        let directory = local_file::to_read(local_file::Links::Refused).open(path)?;
+        if directory.metadata()?.uid() != owner.user {
+            fchown(&directory, Some(owner.user), Some(owner.group))?;
+        }
+        directory.set_permissions(Permissions::from_mode(DATA_MODE))
+    }
+
+    fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
+        // A package may have replaced the program since the service started. A node must not get the new one by a crash.
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("dfs-cli")
+            .args(["node", node.name.role.word(), "--node", &node.name.id.to_string(), "--machine"])
+            .arg(directory);
+        command.args(["--end-with-parent", &std::process::id().to_string()]);
+        let is_own = |name: &OsString| {
+            ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+        };
+        for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
+            command.env_remove(name);
+        }
+        // With a process group of its own, a node gets one signal for Ctrl-C, from the service.
+        Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
+    }
+}
+
+impl NodeProcess for Child {
+    fn exit(&mut self) -> Option<String> {
+        self.try_wait().map_or_else(|cause| Some(cause.to_string()), |status| status.map(|it| it.to_string()))
+    }
+
+    fn terminate(&mut self) {
+        // The process was not waited for, so no other one has its id.
+        let _ = kill_process(Pid::from_child(self), Signal::TERM);
+    }
+
+    fn kill(&mut self) {
+        let _ = Child::kill(self);
+    }
+}
+
+/// Follows partitions, and the devices below logical volumes, RAID and encryption (Documentation/ABI/stable/sysfs-block in Linux).
+fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
+    let device = device.canonicalize().unwrap_or_else(|_| device.to_owned());
+    if device.join("partition").exists() {
+        return whole_disks(directory_of(&device));
+    }
+    let below = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
+    let below: BTreeSet<PathBuf> = below.flat_map(|entry| whole_disks(&entry.path())).collect();
+    if below.is_empty() { [device].into() } else { below }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn partitions_and_volumes_lead_to_their_disks() {
+        let root = tempfile::tempdir().unwrap();
+        let device = |name: &str| root.path().canonicalize().unwrap().join(name);
+        for partition in ["sda/sda1", "sda/sda2", "sdb/sdb1"] {
+            fs::create_dir_all(device(partition)).unwrap();
+            fs::write(device(partition).join("partition"), "1").unwrap();
+        }
+        fs::create_dir_all(device("dm-0/slaves")).unwrap();
+        symlink(device("sda/sda2"), device("dm-0/slaves/sda2")).unwrap();
+        symlink(device("sdb/sdb1"), device("dm-0/slaves/sdb1")).unwrap();
+        assert_eq!(whole_disks(&device("sda/sda1")), [device("sda")].into());
+        assert_eq!(whole_disks(&device("dm-0")), [device("sda"), device("sdb")].into());
+        assert_eq!(whole_disks(&device("0:42")), [device("0:42")].into());
+    }
+}

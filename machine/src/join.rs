@@ -38,7 +38,7 @@ pub struct Joining {
 }
 
 /// The settings of a new gateway.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct GatewayOptions {
     /// TCP address for S3.
     pub s3_listen: Option<SocketAddr>,

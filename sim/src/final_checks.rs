@@ -9,6 +9,7 @@ use crate::history::Outcome;
 use crate::keepers::TOOLS_COVER_KEEPERS;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
+use crate::machines::{CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE};
 use crate::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM};
 use crate::objects::{
     LOCKED_VERSIONS_STAY, OBJECTS_ARE_LINEARIZABLE, PARTS_ARE_FREED, REVOKED_KEYS_STAY_OUT, VERSIONS_ARE_KEPT,
@@ -77,10 +78,13 @@ pub const PROMISES: &[(&str, &str)] = &[
     (ACTORS_STAY, "An actor fails only because of a fault."),
     (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have ended."),
     (ONE_PROCESS_PER_LOG, "One of two metadata processes with the same log gives it up."),
+    (RELEASED_DISKS_ARE_SPARE, "A disk that was called safe to wipe has no copy that is needed, and gets none later."),
+    (CLONES_CHANGE_NOTHING, "The clone of a machine cannot remove the nodes of the original."),
+    (COMMANDS_CAN_BE_REPEATED, "A command of a machine that a power cut has interrupted can be repeated."),
     (STOPS, "A node stops within a minute of the request."),
 ];
 
-const FILES_ARE_READABLE: &str = "acknowledged-files-are-readable";
+pub const FILES_ARE_READABLE: &str = "acknowledged-files-are-readable";
 
 const LINEARIZABLE: &str = "linearizable";
 

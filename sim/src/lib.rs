@@ -26,6 +26,7 @@ mod keepers;
 pub mod key_value;
 mod life;
 mod linearizability;
+mod machines;
 mod mount;
 mod network;
 mod objects;

@@ -9,6 +9,7 @@ mod link;
 mod socket;
 
 pub use link::Link;
+use std::sync::Weak;
 
 use crate::random::{Random, Seed};
 use crate::trace::Trace;
@@ -111,7 +112,7 @@ impl SimNetwork {
 
     /// Returns network access for one boot of the machine at `address`.
     pub fn host(&self, address: IpAddr) -> Host {
-        Host { network: self.clone(), address, fenced: Arc::default() }
+        Host { network: self.clone(), address, fenced: Arc::default(), bound: Arc::default() }
     }
 
     /// Changes all links that have no setting of their own.
@@ -359,6 +360,8 @@ pub struct Host {
     network: SimNetwork,
     address: IpAddr,
     fenced: Arc<AtomicBool>,
+    /// The ports of this boot. Other processes may have more at the same address.
+    bound: Arc<Mutex<Vec<Weak<Port>>>>,
 }
 
 impl Host {
@@ -366,7 +369,8 @@ impl Host {
     /// [`Host`].
     pub fn fence(&self) {
         if !self.fenced.swap(true, Ordering::Relaxed) {
-            self.network.state().ports.retain(|address, _| address.ip() != self.address);
+            let bound = std::mem::take(&mut *self.bound.lock());
+            bound.iter().filter_map(Weak::upgrade).for_each(|port| self.network.unbind(&port));
         }
     }
 }
@@ -384,6 +388,7 @@ impl Network for Host {
         }
         let port = Arc::new(Port::new(address));
         state.ports.insert(address, port.clone());
+        self.bound.lock().push(Arc::downgrade(&port));
         Ok(Arc::new(SimSocket::new(self.network.clone(), port)))
     }
 

@@ -20,6 +20,8 @@ use crate::world::{SimWorld, WorldSettings};
 pub enum Scenario {
     /// Random users work on a random cluster with random faults.
     Life,
+    /// Machines join, change their disks and leave, with power cuts at any step.
+    Machines,
     /// A cluster without user operations.
     Idle,
     /// The story (scripted test) with this name.
@@ -50,7 +52,7 @@ impl Scenario {
     pub fn all() -> Vec<Scenario> {
         let stories = Story::all().into_iter().map(|story| Scenario::Story(story.name()));
         let last = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
-        [Scenario::Life, Scenario::Idle].into_iter().chain(stories).chain(last).collect()
+        [Scenario::Life, Scenario::Machines, Scenario::Idle].into_iter().chain(stories).chain(last).collect()
     }
 
     /// Returns the name that selects this scenario on the command line.
@@ -58,6 +60,7 @@ impl Scenario {
     pub fn name(self) -> &'static str {
         match self {
             Scenario::Life => "life",
+            Scenario::Machines => "machines",
             Scenario::Idle => "idle",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
@@ -73,6 +76,9 @@ impl Scenario {
     pub fn description(self) -> &'static str {
         match self {
             Scenario::Life => "A random cluster with random users and faults keeps every promise.",
+            Scenario::Machines => {
+                "Machines join, change disks and leave through power cuts, and give up no needed disk."
+            }
             Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
             Scenario::Story(name) => Story::named(name).map_or("", |story| story.sentence()),
             Scenario::Reports => "Metadata refuses reports of copies that cannot exist.",
@@ -104,7 +110,7 @@ impl Scenario {
     #[must_use]
     pub fn world(self) -> WorldSettings {
         match self {
-            Scenario::Life | Scenario::Story(_) | Scenario::Calls | Scenario::Seams => {
+            Scenario::Life | Scenario::Machines | Scenario::Story(_) | Scenario::Calls | Scenario::Seams => {
                 WorldSettings { link: Link::lossy(), ..WorldSettings::default() }
             }
             Scenario::Idle | Scenario::Reports | Scenario::Failing(_) | Scenario::Leak(_) => WorldSettings::default(),
@@ -118,6 +124,7 @@ impl Scenario {
     pub async fn play(self, world: &mut SimWorld) -> Verdict {
         match self {
             Scenario::Life => crate::life::play(world).await,
+            Scenario::Machines => crate::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,

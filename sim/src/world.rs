@@ -153,11 +153,17 @@ impl Machine {
     pub fn duplicate(&self, number: u64) -> Machine {
         let IpAddr::V4(address) = self.address else { unreachable!("machines have IPv4 addresses") };
         let [_, second, third, fourth] = address.octets();
-        let seed = self.seed.fork(&format!("copy {number}"));
+        let address = IpAddr::V4(Ipv4Addr::new(11, second, third, fourth));
+        Machine { name: format!("{}-copy", self.name), address, ..self.beside(&format!("copy {number}")) }
+    }
+
+    /// Returns another process with a disk of its own at the address of this machine. It is switched off.
+    pub fn beside(&self, label: &str) -> Machine {
+        let seed = self.seed.fork(label);
         let disk = SimDisk::new(seed.fork("disk"));
         Machine {
-            name: format!("{}-copy", self.name),
-            address: IpAddr::V4(Ipv4Addr::new(11, second, third, fourth)),
+            name: format!("{}/{label}", self.name),
+            address: self.address,
             seed,
             boots: 0,
             random: seed.fork("crashes").random(),

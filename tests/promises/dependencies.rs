@@ -36,6 +36,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "dfs-sim",
         &[
+            "dfs-machine",
             "dfs-core",
             "dfs-transport",
             "dfs-engine",

@@ -61,9 +61,18 @@ impl CertificateDirectory {
 
     /// Creates a certificate authority with a new key. Fails if the directory already has one.
     pub fn create_authority(&self, world: &World) -> Result<IdentityFiles, Failure> {
+        self.write_authority(Authority::create(world))
+    }
+
+    /// Like [`CertificateDirectory::create_authority`], for the root of a cluster that signs its own certificates.
+    pub(crate) fn create_root(&self, world: &World) -> Result<IdentityFiles, Failure> {
+        self.write_authority(Authority::create_root(world))
+    }
+
+    fn write_authority(&self, authority: Result<Authority, AuthorityError>) -> Result<IdentityFiles, Failure> {
         let files = self.files("ca");
         refuse_existing(&files)?;
-        let authority = Authority::create(world).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let authority = authority.map_err(|error| Failure::new(FailureKind::Other, error))?;
         self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
         Ok(files)
     }
@@ -189,7 +198,8 @@ impl CertificateDirectory {
     }
 }
 
-fn create_private(directory: &Path) -> Result<(), Failure> {
+/// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.
+pub(crate) fn create_private(directory: &Path) -> Result<(), Failure> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.map_err(|cause| Failure::local_file("create directory", directory, &cause))
 }

@@ -105,7 +105,7 @@ impl Chaos {
         let _lock = launcher.lock_faults()?;
         let mut interrupt = Interrupt::listen()?;
         let seed = self.seed.unwrap_or_else(|| world.entropy.number() % 1_000_000);
-        let workload = Workload::new(world, launcher.client(ClientSettings::default())?, launcher.notes);
+        let workload = Workload::new(world, launcher.client(ClientSettings::default())?, launcher.program.notes);
         let experiments = Experiments::new(launcher, &workload)?;
         tokio::select! {
             checked = experiments.check_budget(self.node) => checked?,
@@ -126,7 +126,7 @@ impl Chaos {
             experiments.undo_all().await.and(outcome)
         };
         let (outcome, ()) = tokio::join!(faults, workload.run(seed));
-        launcher.notes.tell("checking all files of the workload");
+        launcher.program.notes.tell("checking all files of the workload");
         let totals = tokio::select! {
             totals = workload.conclude() => totals,
             () = interrupt.received() => return Err(Failure::interrupted()),

@@ -17,6 +17,7 @@ use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
 use dfs_machine::Notes;
+use dfs_machine::Program;
 use dfs_transfer::{PartFile, download_file};
 use dfs_transport::world::World;
 pub use journal::Journal;
@@ -37,11 +38,12 @@ pub type NewProgress = fn(&'static str, &str) -> Box<dyn Progress>;
 /// its directory is returned.
 pub async fn run(
     world: &World,
+    build: dfs_core::build::Build,
     (file, name): (&Path, &FileName),
     keep: bool,
     journal: &mut Journal,
 ) -> Result<Option<PathBuf>, Failure> {
-    let directory = DemoDirectory::create(world, keep, journal.notes)?;
+    let directory = DemoDirectory::create(world, keep, Program { build, notes: journal.notes })?;
     play(world, &directory, file, name, journal).await?;
     if keep {
         return Ok(Some(directory.launcher.layout().root().to_owned()));
@@ -61,11 +63,11 @@ struct DemoDirectory {
 }
 
 impl DemoDirectory {
-    fn create(world: &World, keep: bool, notes: Notes) -> Result<DemoDirectory, Failure> {
+    fn create(world: &World, keep: bool, program: Program) -> Result<DemoDirectory, Failure> {
         let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
         let created = DirBuilder::new().mode(0o700).create(&path);
         created.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
-        let launcher = Launcher::new(world, &path.join("cluster"), !keep, notes)?;
+        let launcher = Launcher::new(world, &path.join("cluster"), !keep, program)?;
         Ok(DemoDirectory { path, launcher, keep })
     }
 }
@@ -223,7 +225,12 @@ mod tests {
     #[tokio::test]
     async fn a_demo_leaves_nothing_behind() {
         let world = World::production("test");
-        let directory = DemoDirectory::create(&world, false, Notes(|_| ())).unwrap();
+        let directory = DemoDirectory::create(
+            &world,
+            false,
+            Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
+        )
+        .unwrap();
         let path = directory.path.clone();
         std::fs::write(path.join("copy"), "half").unwrap();
         drop(directory);

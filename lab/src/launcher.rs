@@ -1,5 +1,7 @@
 //! Starts, watches and stops a local cluster of real processes.
 //!
+//! A local cluster is made with `init` and `join` of [`dfs_machine`], and the service of each machine starts its nodes.
+//!
 //! Owns a cluster directory ([`Layout`]) and the processes named by the pid files in it. Commands lock the directory
 //! before they change it. A launcher can stop nodes that another launcher has started.
 //!
@@ -7,24 +9,23 @@
 
 mod fault;
 mod gateway;
+mod host;
 mod layout;
 mod lock;
-mod log_file;
 mod missing;
 mod port;
-mod process;
 mod ready;
 mod record;
 mod shape;
-mod spawn;
 mod stop;
 
-use dfs_machine::Notes;
+use dfs_machine::Program;
+use dfs_machine::local::{Process, log_file};
 pub use gateway::{DEV_USER, LocalS3};
 pub use layout::Layout;
 pub use port::PortReservations;
-pub use process::Process;
 pub use shape::{RequestedShape, Shape};
+use std::net::SocketAddr;
 
 use crate::certificate::CertificateDirectory;
 use dfs_client::failure::{Failure, FailureKind};
@@ -53,8 +54,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
 pub struct LocalNode {
     /// Its role and number.
     pub name: NodeName,
-    /// Port of the node on 127.0.0.1: TCP for a gateway, else UDP.
-    pub port: u16,
+    /// Its loopback address: TCP for a gateway, else UDP.
+    pub address: SocketAddr,
     /// Process id of the node. Absent if the node is not running.
     pub pid: Option<i32>,
     /// The path of its log.
@@ -81,16 +82,18 @@ pub struct Launcher {
     executable: PathBuf,
     /// If true, the operating system kills the nodes when the thread that started them ends.
     end_with_parent: bool,
-    /// Node processes that this launcher has started. It must reap them when they end.
-    children: Mutex<Vec<(NodeName, Child)>>,
+    /// The services that this launcher has started. It must reap them when they end.
+    services: Mutex<Vec<Child>>,
+    /// The nodes that it has asked them to start.
+    started: Mutex<BTreeSet<NodeName>>,
     reservations: PortReservations,
-    pub(crate) notes: Notes,
+    pub(crate) program: Program,
 }
 
 impl Launcher {
     /// Creates a launcher for a cluster directory, which need not exist yet. If `end_with_parent` is false, the nodes
     /// keep running after this process ends.
-    pub fn new(world: &World, directory: &Path, end_with_parent: bool, notes: Notes) -> Result<Launcher, Failure> {
+    pub fn new(world: &World, directory: &Path, end_with_parent: bool, program: Program) -> Result<Launcher, Failure> {
         let own = Path::new("/proc/self/exe");
         let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own, &cause))?;
         let layout = Layout::of(directory)?;
@@ -99,8 +102,9 @@ impl Launcher {
             layout,
             executable,
             end_with_parent,
-            notes,
-            children: Mutex::default(),
+            program,
+            services: Mutex::default(),
+            started: Mutex::default(),
             reservations: PortReservations::default(),
         })
     }
@@ -118,41 +122,37 @@ impl Launcher {
     /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
         // Invalid numbers are refused before the directory is created.
-        let new = requested.or(Shape::default())?;
+        let new = requested.or(Shape::default());
+        if !self.layout.record().exists() {
+            new.clone()?;
+        }
         self.layout.create()?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         let mut record = match ClusterRecord::read(&self.layout.record())? {
             Some(record) => record,
-            None => self.create_record(new)?,
+            None => self.create_record(new?)?,
         };
         let (old, shape) = (record.shape, requested.or(record.shape)?);
         if shape != old.with_gateways(old.gateways().max(shape.gateways()))? {
             let (metadata, storage, gateways) = (old.metadata(), old.storage(), old.gateways());
+            let hosts = if shape.hosts() == old.hosts() { String::new() } else { format!(" --hosts {}", old.hosts()) };
             let message = format!("the cluster in {} has {old}", self.layout.root().display());
             return Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
-                "use -m {metadata} -s {storage} -g {gateways}, or another name or directory with --cluster"
+                "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory with --cluster"
             )));
         }
         record = ClusterRecord { shape, ports: self.choose_ports(shape, record.ports)?, ..record };
         if shape != old {
             record.write(&self.layout.record())?;
         }
-        self.create_certificates(&record)?;
-
+        let (hosts, client) = (self.prepare(&record).await?, self.client(ready::client_settings())?);
         let is_new = record.cluster.is_none();
         let (mut starts, mut missing) = (Starts::new(), MissingNodes::new(shape, is_new));
-        for name in record.shape.names().filter(|name| self.running(*name).is_none()).collect::<Vec<_>>() {
-            // Until the cluster has been ready once, its initialisation can be repeated safely. After that it must not
-            // be repeated: a node with an empty disk would create a second cluster.
-            let initialises = is_new && name == NodeName::metadata(NodeId(1));
-            match self.spawn(&record, name, initialises) {
-                Ok(()) => drop(starts.insert(name, Instant::now())),
-                Err(failure) => missing.add(name, failure)?,
-            }
-        }
-        let client = self.client(ready::client_settings())?;
-        let names = record.shape.names().filter(|name| !missing.contains(*name)).collect();
+        hosts.enrol(&client, &mut starts).await?;
+        let names: Vec<_> = shape.names().collect();
+        hosts.start(&names, &mut starts).await?;
         self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure)).await?;
+        hosts.restore_issuer().await;
         if is_new {
             record.cluster = Some(client.admin().status().await?.cluster);
             record.write(&self.layout.record())?;
@@ -179,23 +179,6 @@ impl Launcher {
         Ok(record)
     }
 
-    /// Creates the cluster file for clients if it is missing, and all certificates that are missing or about to expire.
-    fn create_certificates(&self, record: &ClusterRecord) -> Result<(), Failure> {
-        let nodes = record.shape.names().map(|name| (name.role, name.id.to_string()));
-        CertificateDirectory::new(&self.layout.certificates(), self.notes).complete(&self.world, nodes)?;
-        let path = self.layout.client();
-        if path.exists() {
-            return Ok(());
-        }
-        let text = format!(
-            "# The cluster file for clients: `dfs-cli … --cluster {}`.\n\
-             addresses = {:?}\nca = \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
-            self.layout.root().display(),
-            record.metadata_addresses(),
-        );
-        local_file::replace(&path, text.as_bytes(), 0o644)
-    }
-
     /// Creates a client of this local cluster.
     pub fn client(&self, settings: ClientSettings) -> Result<Client, Failure> {
         Ok(Client::from_file(&self.world, &self.layout.client(), settings)?)
@@ -204,13 +187,13 @@ impl Launcher {
     /// Returns all nodes of the local cluster, metadata nodes first.
     pub fn nodes(&self) -> Result<Vec<LocalNode>, Failure> {
         let record = self.record()?;
-        let node = |(name, port): (&NodeName, &u16)| LocalNode {
-            name: *name,
-            port: *port,
-            pid: self.running(*name).map(|process| process.pid()),
-            log: self.layout.log(*name),
+        let node = |name| LocalNode {
+            name,
+            address: record.address(name),
+            pid: self.running(name).map(|process| process.pid()),
+            log: self.layout.log(name),
         };
-        Ok(record.ports.iter().map(node).collect())
+        Ok(record.shape.names().map(node).collect())
     }
 
     fn record(&self) -> Result<ClusterRecord, Failure> {
@@ -252,18 +235,24 @@ impl Launcher {
         if let Some(process) = self.running(name) {
             self.terminate(name, process).await?;
         }
-        self.create_certificates(&record)?;
-        self.spawn(&record, name, false)?;
+        let (hosts, mut starts) = (self.prepare(&record).await?, Starts::new());
+        hosts.start(&[name], &mut starts).await?;
         let client = self.client(ready::client_settings())?;
-        let starts = Starts::from([(name, Instant::now())]);
-        self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await
+        self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
+        hosts.restore_issuer().await;
+        Ok(())
     }
 
     /// Returns the process of a node, if the node is running.
     fn running(&self, name: NodeName) -> Option<Process> {
+        self.process(&self.layout.pid(name))
+    }
+
+    /// Returns the process in a pid file, if it is running.
+    fn process(&self, file: &Path) -> Option<Process> {
         // Reaps child processes that have ended.
-        self.children.lock().retain_mut(|(_, child)| matches!(child.try_wait(), Ok(None)));
-        Process::read(&self.layout.pid(name)).filter(Process::is_running)
+        self.services.lock().retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        Process::read(file).filter(Process::is_running)
     }
 
     /// Returns the names of all nodes that are running.

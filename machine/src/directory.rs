@@ -7,9 +7,9 @@
 use super::file::{HEADING, MachineFile, MachineNode};
 use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
-use crate::Program;
 use crate::system::Lock;
 use crate::system::{Linux, System};
+use crate::{Program, local};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::ClusterId;
@@ -87,7 +87,7 @@ impl MachineDirectory {
         Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program, system: Arc::new(Linux) })
     }
 
-    /// Returns a directory on another `system` than the real one. The process keeps its user.
+    /// Returns the directory at `path` on any `system`. The process keeps its user.
     pub fn on(system: Arc<dyn System>, path: PathBuf, program: Program) -> MachineDirectory {
         MachineDirectory { path, privileges: Privileges::unchanged(), program, system }
     }
@@ -113,6 +113,11 @@ impl MachineDirectory {
     /// Returns the data directory of a node.
     pub fn data_of(&self, node: &MachineNode) -> Option<PathBuf> {
         node.data.as_ref().map(|data| self.path(data))
+    }
+
+    /// Returns the directory of a node of a local cluster.
+    pub fn home_of(&self, node: &MachineNode) -> Option<PathBuf> {
+        node.home.as_ref().map(|home| self.path(home))
     }
 
     /// Waits until no other command and no service changes the directory, and keeps them from it until the file is closed.
@@ -269,8 +274,14 @@ impl MachineDirectory {
         (file, node): (&MachineFile, &MachineNode),
         load: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
     ) -> Result<T, Failure> {
-        let (path, text) = (self.path(FILE), file.settings_of(node).to_string());
-        let sources = Sources { file: Some(SettingsFile { path: &path, text: &text }), ..Sources::default() };
+        let (mut path, mut text, mut sources) =
+            (self.path(FILE), file.settings_of(node).to_string(), Sources::default());
+        if let Some(home) = self.home_of(node) {
+            path = self.system.resolve(&home).unwrap_or(home).join(local::SETTINGS);
+            text = read_text(&*self.system, &path)?.unwrap_or_default();
+            sources.environment.extend(std::env::var(local::VARIABLE).map(|value| (local::VARIABLE.to_owned(), value)));
+        }
+        sources.file = Some(SettingsFile { path: &path, text: &text });
         load(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 }

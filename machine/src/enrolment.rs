@@ -7,9 +7,11 @@ use super::directory::{HOST, MachineDirectory};
 use super::disk::{NamedPath, NewDirectory};
 use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
+use crate::local::LocalPlace;
 use crate::mount_point;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
+use dfs_core::id::NodeName;
 use dfs_core::id::{ClusterId, Role};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::location::Location;
@@ -114,11 +116,13 @@ struct NewNode {
     port: u16,
     /// The directory of a storage node.
     disk: Option<NewDirectory>,
+    /// The directory of a node of a local cluster.
+    home: Option<PathBuf>,
 }
 
 /// The nodes that a command adds to a machine. Nothing is changed before [`Enrolment::complete`].
 pub(crate) struct Enrolment<'d> {
-    directory: &'d MachineDirectory,
+    pub directory: &'d MachineDirectory,
     pub file: MachineFile,
     nodes: Vec<NewNode>,
     /// Passed on when the nodes were added.
@@ -136,7 +140,24 @@ impl<'d> Enrolment<'d> {
 
     /// Adds a metadata node or a gateway.
     pub fn add(&mut self, role: Role, port: u16) {
-        self.nodes.push(NewNode { role, port, disk: None });
+        self.nodes.push(NewNode { role, port, disk: None, home: None });
+    }
+
+    /// Adds those nodes of a local cluster that the machine lacks.
+    pub fn add_local(&mut self, places: &[LocalPlace]) {
+        let new =
+            places.iter().filter(|place| self.file.nodes.iter().all(|node| node.home.as_ref() != Some(&place.home)));
+        self.nodes.extend(new.cloned().map(|LocalPlace { role, port, home }| NewNode {
+            role,
+            port,
+            disk: None,
+            home: Some(home),
+        }));
+    }
+
+    /// Describes the first new node, if it gets this name.
+    pub fn first(&self, name: NodeName) -> MachineNode {
+        MachineNode::new(name, self.nodes[0].port, None, self.nodes[0].home.clone())
     }
 
     /// Adds a storage node for each of these directories that has none yet.
@@ -166,12 +187,18 @@ impl<'d> Enrolment<'d> {
             role: Role::Storage,
             port,
             disk: Some(disk),
+            home: None,
         }));
         Ok(())
     }
 
+    /// Returns the ports to check. A local cluster has chosen its own, and works without a node whose port is taken.
     fn udp_ports(&self) -> Vec<(Role, u16)> {
-        self.nodes.iter().filter(|node| node.role != Role::Gateway).map(|node| (node.role, node.port)).collect()
+        self.nodes
+            .iter()
+            .filter(|node| node.role != Role::Gateway && node.home.is_none())
+            .map(|node| (node.role, node.port))
+            .collect()
     }
 
     /// Checks that no other program has the ports.
@@ -190,7 +217,7 @@ impl<'d> Enrolment<'d> {
                 |error| Failure::new(FailureKind::Refused, format_args!("cannot add nodes to the cluster: {error}"));
             self.directory.program.build.levels.check(level).map_err(unfit)?;
         }
-        if waivers.closed_ports {
+        if waivers.closed_ports || self.udp_ports().is_empty() {
             return Ok(());
         }
         let closed = network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
@@ -273,18 +300,10 @@ impl<'d> Enrolment<'d> {
             let name = holder.node().filter(|name| name.role == node.role).ok_or_else(invalid)?;
             directory.write_key(name, key)?;
             directory.write_certificate(name, chain)?;
-            let (data, disk) = match node.disk {
-                Some(disk) => Some((disk.path().to_owned(), disk)),
-                None if node.role == Role::Metadata => {
-                    let disk = NewDirectory::of_service(&directory.path(name.to_string()), directory)?;
-                    Some((name.to_string().into(), disk))
-                }
-                None => None,
-            }
-            .unzip();
-            let node = MachineNode { name, port: node.port, data, replacements: 0 };
-            if let Some(disk) = disk {
-                disk.prepare(file.label_of(&node))?;
+            let NewNode { port, disk, home, .. } = node;
+            let node = MachineNode::new(name, port, disk.as_ref().map(|disk| disk.path().to_owned()), home);
+            if let Some(data) = directory.data_of(&node) {
+                disk.map_or_else(|| NewDirectory::of_service(&data, directory), Ok)?.prepare(file.label_of(&node))?;
             }
             file.nodes.push(node);
         }

@@ -67,6 +67,21 @@ pub struct MachineNode {
     /// How often its disk was replaced. A change makes the service restart the node at once.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub replacements: u32,
+    /// The directory of a node of a local cluster, from the machine's directory. See [`crate::local`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<PathBuf>,
+}
+
+impl MachineNode {
+    /// Describes a new node with a directory on a disk, with a `home`, or with neither.
+    pub fn new(name: NodeName, port: u16, disk: Option<PathBuf>, home: Option<PathBuf>) -> MachineNode {
+        let data = match (name.role, &home) {
+            (Role::Gateway, _) => None,
+            (_, Some(home)) => Some(home.join(crate::local::DATA)),
+            (_, None) => Some(disk.unwrap_or_else(|| name.to_string().into())),
+        };
+        MachineNode { name, port, data, replacements: 0, home }
+    }
 }
 
 /// Settings for all nodes of a role. They override those that follow from the other fields.

@@ -6,9 +6,11 @@
 use crate::directory::{HOST, INITIALISING, MachineDirectory};
 use crate::disk::NamedPath;
 use crate::enrolment::{Enrolment, HostOptions};
-use crate::file::{MachineFile, MachineNode};
+use crate::file::MachineFile;
+use crate::local::LocalPlace;
 use crate::node::environment::with_node;
 use crate::recovery_key::RecoveryKey;
+use dfs_client::Client;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientSettings, Identity, local_file};
@@ -47,13 +49,7 @@ impl Founding {
     /// Creates the cluster. Returns the machine, and the identity of the administrator.
     pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<(MachineFile, Identity), Failure> {
         let _lock = directory.lock().await?;
-        // The marker has the certificate of the root, by which the files of the interrupted run are known.
-        let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
-        if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
-            let message = format!("{} belongs to a cluster already", directory.root().display());
-            return Err(Failure::new(FailureKind::AlreadyExists, message)
-                .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
-        }
+        let interrupted = check_unfounded(directory)?;
         let root = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
         let mut enrolment = Enrolment::new(directory, self.host.describe(world, ClusterId(0), Vec::new(), None).await?);
         enrolment.add(Role::Metadata, enrolment.file.port);
@@ -65,7 +61,12 @@ impl Founding {
             interrupted.is_none().then(|| directory.remove(INITIALISING));
         })?;
         let key = OwnKey::generate(world);
-        let (file, admin) = self.found(world, directory, &root, enrolment, key).await?;
+        let admin = root.admin_identity(world, &self.admin, key)?;
+        let finish = async |admin: &Client, file: &MachineFile| {
+            admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+            Ok(admin.admin().set_key_host(&file.name).await?)
+        };
+        let file = found(world, &root, admin.clone(), enrolment, ClusterSettings::default(), finish).await?;
         directory.privileges.as_caller(|| {
             crate::client_file::write(&self.client_file, file.cluster, file.metadata.clone(), &admin, key)
         })?;
@@ -96,54 +97,73 @@ impl Founding {
         }
         Ok(root)
     }
+}
 
-    /// Creates the metadata, and joins this machine. Returns the machine, and the identity of the administrator with this `key`.
-    async fn found(
-        &self,
-        world: &World,
-        directory: &MachineDirectory,
-        root: &RecoveryKey,
-        mut enrolment: Enrolment<'_>,
-        key: OwnKey,
-    ) -> Result<(MachineFile, Identity), Failure> {
-        let node = MachineNode {
-            name: FIRST,
-            port: enrolment.file.port,
-            data: Some(FIRST.to_string().into()),
-            replacements: 0,
-        };
-        let (address, data) = (enrolment.file.address_of(&node), directory.path(FIRST.to_string()));
-        if data.exists() {
-            std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
-        }
-        let node_key = OwnKey::generate(world);
-        directory.remove_identity(HOST)?;
-        directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
-        directory.write_key(FIRST, node_key)?;
-        directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
-        directory.write_certificate("ca", &[root.root()])?;
-        enrolment.file.metadata = vec![address.into()];
-        let settings =
-            directory.settings((&enrolment.file, &node), |sources| NodeSettings::load(FIRST.role, sources))?;
+/// Creates a local cluster with these nodes, of which the first is a metadata node. `admin` has a certificate of `root`.
+pub async fn found_local(
+    world: &World,
+    directory: &MachineDirectory,
+    (root, admin): (&RecoveryKey, Identity),
+    (host, nodes): (&HostOptions, &[LocalPlace]),
+    settings: ClusterSettings,
+) -> Result<(), Failure> {
+    let _lock = directory.lock().await?;
+    check_unfounded(directory)?;
+    let mut enrolment = Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
+    enrolment.add_local(nodes);
+    local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
+    found(world, root, admin, enrolment, settings, async |_, _| Ok(())).await?;
+    directory.remove(INITIALISING)
+}
 
-        with_node(NodeSettings { may_be_empty: true, ..settings }, directory.program.build, async |node| {
-            let cluster =
-                InitialiseCluster { members: [(FIRST.id, address)].into(), settings: ClusterSettings::default() };
-            node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
-            let admin = root.admin(world, &self.admin, key, vec![address.into()])?;
-            admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
-                Failure::from(error).hint(format_args!(
-                    "check that this machine can reach itself at {address}, or give another --address"
-                ))
-            })?;
-            admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
-            let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
-            let joiner = invitation.client(world, ClientSettings::default())?;
-            let file = enrolment.complete(world, &joiner).await?;
-            admin.admin().set_key_host(&file.name).await?;
-            tokio::join!(joiner.close(), admin.close());
-            Ok((file, admin.joining().credentials().clone()))
-        })
-        .await
+/// Fails if the directory belongs to a cluster. After an interrupted run, returns the certificate of its root, by which its files are known.
+fn check_unfounded(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Failure> {
+    let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
+    if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
+        let message = format!("{} belongs to a cluster already", directory.root().display());
+        return Err(Failure::new(FailureKind::AlreadyExists, message)
+            .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
     }
+    Ok(interrupted)
+}
+
+/// Creates the metadata, and joins this machine. `finish` can use the cluster as `admin` before its node stops.
+async fn found(
+    world: &World,
+    root: &RecoveryKey,
+    admin: Identity,
+    mut enrolment: Enrolment<'_>,
+    cluster_settings: ClusterSettings,
+    finish: impl AsyncFnOnce(&Client, &MachineFile) -> Result<(), Failure>,
+) -> Result<MachineFile, Failure> {
+    let (directory, node) = (enrolment.directory, enrolment.first(FIRST));
+    let (address, data) = (enrolment.file.address_of(&node), directory.data_of(&node).unwrap_or_default());
+    if data.exists() {
+        std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+    }
+    let node_key = OwnKey::generate(world);
+    directory.remove_identity(HOST)?;
+    directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
+    directory.write_key(FIRST, node_key)?;
+    directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
+    directory.write_certificate("ca", &[root.root()])?;
+    enrolment.file.metadata = vec![address.into()];
+    let settings = directory.settings((&enrolment.file, &node), |sources| NodeSettings::load(FIRST.role, sources))?;
+
+    with_node(NodeSettings { may_be_empty: true, ..settings }, directory.program.build, async |node| {
+        let cluster = InitialiseCluster { members: [(FIRST.id, address)].into(), settings: cluster_settings };
+        node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let admin = Client::new(world, admin, vec![address], ClientSettings::default())?;
+        admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
+            Failure::from(error)
+                .hint(format_args!("check that this machine can reach itself at {address}, or give another --address"))
+        })?;
+        let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
+        let joiner = invitation.client(world, ClientSettings::default())?;
+        let file = enrolment.complete(world, &joiner).await?;
+        finish(&admin, &file).await?;
+        tokio::join!(joiner.close(), admin.close());
+        Ok(file)
+    })
+    .await
 }

@@ -5,6 +5,7 @@ use crate::directory::{MachineDirectory, host_in, read_key};
 use crate::disk::NamedPath;
 use crate::enrolment::{Enrolment, HostOptions, Waivers};
 use crate::file::MachineFile;
+use crate::local::LocalPlace;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind, NEW_INVITATION, SET_CLOCK};
 use dfs_client::report::moment::utc;
@@ -25,10 +26,12 @@ use std::path::{Path, PathBuf};
 const S3_LISTEN_DEFAULT: &str = "127.0.0.1:9000";
 
 /// What a machine brings to a cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Joining {
     /// One empty directory on each disk.
     pub data: Vec<NamedPath>,
+    /// The nodes of a local cluster, in place of disks and of what the invitation is for.
+    pub local: Vec<LocalPlace>,
     /// The checks that are skipped.
     pub waivers: Waivers,
     /// The machine.
@@ -80,7 +83,7 @@ impl Joining {
             None => (self.host.describe(world, invitation.cluster, invitation.addresses.clone(), peer).await?, true),
         };
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
-        if !is_new && has_metadata && invitation.role == InvitedRole::Metadata {
+        if !is_new && has_metadata && self.local.is_empty() && invitation.role == InvitedRole::Metadata {
             return Err(Failure::new(FailureKind::AlreadyExists, "this machine has a metadata node already")
                 .hint("add disks with `dfs-cli disks add`"));
         }
@@ -100,6 +103,7 @@ impl Joining {
     ) -> Result<Enrolment<'d>, Failure> {
         let lacks = |role| enrolment.file.nodes_of(role).next().is_none();
         match role {
+            _ if !self.local.is_empty() => enrolment.add_local(&self.local),
             InvitedRole::Metadata if lacks(Role::Metadata) => enrolment.add(Role::Metadata, enrolment.file.port),
             InvitedRole::Gateway if lacks(Role::Gateway) => {
                 let (port, settings) = self.gateway.settings(directory)?;

@@ -18,6 +18,7 @@ pub mod interrupt;
 pub mod join;
 pub mod label;
 pub mod leave;
+pub mod local;
 pub mod lock;
 mod mount_point;
 pub mod network;

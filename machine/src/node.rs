@@ -26,14 +26,6 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 
-/// The new cluster that this node initialises at its start.
-pub struct Initialisation {
-    /// Its members and its settings.
-    pub cluster: InitialiseCluster,
-    /// If true, it is not an error that the cluster is already initialised.
-    pub unless_done: bool,
-}
-
 /// Makes the operating system kill this process when the thread that started it ends. `parent` is the process id of the
 /// parent.
 pub fn end_with(parent: i32) -> Result<(), Failure> {
@@ -44,16 +36,16 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
 }
 
-/// Runs a node until a signal stops it or the node fails. `background` runs as long as the node. For `fault_file`, see [`follow_faults`].
+/// Runs a node until a signal stops it or the node fails. `background` runs as long as the node.
 pub async fn run(
     settings: NodeSettings,
     disk: Option<&ServiceDisk>,
-    initialisation: Option<Initialisation>,
+    initialisation: Option<InitialiseCluster>,
     build: Build,
     background: impl Future<Output = ()> + Send + 'static,
-    fault_file: Option<PathBuf>,
 ) -> Result<(), Failure> {
     let (mut interrupt, mut tasks) = (Interrupt::listen()?, Vec::new());
+    let fault_file = disk.and_then(|disk| Some(disk.home.as_ref()?.join(crate::local::FAULT)));
     let open = |settings: &NodeSettings| {
         let mut environment = environment::open(settings, build)?;
         let scope = environment.world.scope.clone();
@@ -79,7 +71,7 @@ impl Drop for RunningNode {
 pub async fn operate(
     mut settings: NodeSettings,
     disk: Option<&ServiceDisk>,
-    initialisation: Option<Initialisation>,
+    initialisation: Option<InitialiseCluster>,
     open: impl FnOnce(&NodeSettings) -> Result<Environment, Failure>,
     mut signal: impl AsyncFnMut(),
 ) -> Result<(), Failure> {
@@ -87,7 +79,7 @@ pub async fn operate(
     if let Some(disk) = disk {
         _lock = Some(disk.lock().await?);
         disk.check_label()?;
-        settings.may_be_empty = disk.is_new();
+        settings.may_be_empty = disk.is_new() || disk.home.is_some();
     }
     let environment = open(&settings)?;
     let scope = environment.world.scope.clone();
@@ -105,11 +97,12 @@ pub async fn operate(
     let mut running = RunningNode(None);
     let node = &*running.0.insert(node);
     let outcome = tokio::select! {
-        () = signal() => Ok(()),
-        reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
-        failure = scope.enter(initialise(node, initialisation)) => Err(failure),
-        never = maintain(node, &scope, disk) => never,
-    };
+    biased;
+           () = signal() => Ok(()),
+           reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
+           failure = scope.enter(initialise(node, initialisation)) => Err(failure),
+           never = maintain(node, &scope, disk) => never,
+       };
     match &outcome {
         Ok(()) => tracing::info!("shutting down"),
         Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
@@ -117,6 +110,7 @@ pub async fn operate(
     let Some(node) = running.0.take() else { return outcome };
     // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
     tokio::select! {
+        biased;
         stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
             if stopped.is_err() {
                 tracing::warn!("the shutdown did not finish within {} s", STOP_TIMEOUT.as_secs());
@@ -136,14 +130,11 @@ async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> 
 }
 
 /// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.
-async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Failure {
-    let Some(Initialisation { cluster, unless_done }) = initialisation else { return std::future::pending().await };
+async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> Failure {
+    let Some(cluster) = initialisation else { return std::future::pending().await };
     loop {
         match node.initialise(cluster.clone()).await {
             Ok(id) => tracing::info!(cluster = %id, "initialised the cluster"),
-            Err(InitialiseError::AlreadyInitialised | InitialiseError::MemberInUse(_)) if unless_done => {
-                tracing::info!("the cluster is already initialised");
-            }
             // The other members may not have started yet.
             Err(error @ (InitialiseError::NoResponse(_) | InitialiseError::NoMajority)) => {
                 tracing::warn!("the cluster is not initialised yet: {error}");
@@ -160,7 +151,7 @@ async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Fail
 }
 
 /// At each SIGUSR1, begins the fault whose number is in the file `path`, or ends it.
-pub async fn follow_faults(path: PathBuf, switch: FaultSwitch) {
+async fn follow_faults(path: PathBuf, switch: FaultSwitch) {
     let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
     while signals.recv().await.is_some() {
         let named = std::fs::read(&path).unwrap_or_default();

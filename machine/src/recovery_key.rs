@@ -28,6 +28,11 @@ impl RecoveryKey {
         Authority::create_root(world).map(RecoveryKey).map_err(failed)
     }
 
+    /// Returns the key of an authority, if that is the root of a cluster which signs its own certificates.
+    pub fn of(authority: &Authority) -> Option<RecoveryKey> {
+        Authority::from_recovery_pem(&authority.recovery_pem()).ok().map(RecoveryKey)
+    }
+
     /// Reads the file that [`RecoveryKey::write`] has written.
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
         let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
@@ -65,9 +70,13 @@ impl RecoveryKey {
 
     /// Creates a client with the rights of an administrator.
     pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
+        Ok(Client::new(world, self.admin_identity(world, name, key)?, seeds, ClientSettings::default())?)
+    }
+
+    /// Signs the certificate of an administrator.
+    pub fn admin_identity(&self, world: &World, name: &str, key: OwnKey) -> Result<Identity, Failure> {
         let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
-        let identity = Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key);
-        Ok(Client::new(world, identity.map_err(ClientError::from)?, seeds, ClientSettings::default())?)
+        Ok(Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key).map_err(ClientError::from)?)
     }
 
     /// Writes new certificates for a host and all its nodes. They keep their keys, and get new ones for those that are lost.

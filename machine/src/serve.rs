@@ -17,8 +17,11 @@ use dfs_core::id::Role;
 use dfs_core::wire::NodeAddress;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
 use dfs_transport::world::World;
+use futures_util::future::OptionFuture;
 use notifier::Notifier;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio::time::{Instant, sleep};
 
 /// How often the service looks at its children and at `machine.toml`.
@@ -32,7 +35,8 @@ const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
 pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     directory.privileges.renounce()?;
     let file = directory.read()?;
-    for node in &file.nodes {
+    // Each node of a local cluster has its own settings, and fails alone.
+    for node in file.nodes.iter().filter(|node| node.home.is_none()) {
         match node.name.role {
             Role::Gateway => directory.settings((&file, node), GatewaySettings::load).map(drop)?,
             role => directory.settings((&file, node), |sources| NodeSettings::load(role, sources)).map(drop)?,
@@ -41,7 +45,8 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     Ok(file)
 }
 
-/// Runs the nodes of a machine until the machine leaves its cluster, or a request to stop arrives. `signal` waits for the next one.
+/// Runs the nodes of a machine until the machine leaves its cluster, a request to stop arrives, or no node of a local cluster runs.
+/// `signal` waits for the next one.
 pub async fn serve(
     world: &World,
     directory: &MachineDirectory,
@@ -52,7 +57,9 @@ pub async fn serve(
     let _lock =
         lock.ok_or_else(|| Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already"))?;
     let mut notifier = Notifier::from_environment();
-    let (client, mut children) = (directory.client(world, &file)?, Children::new(world, directory));
+    // The local clusters of 0.1.0 have no hosts.
+    let client = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
+    let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
     children.follow(&file.nodes);
     notifier.send("READY=1");
@@ -60,7 +67,10 @@ pub async fn serve(
         loop {
             sleep(TICK).await;
             match directory.find() {
-                Ok(Some(new)) if new.is_same_host(&file) => children.follow(&new.nodes),
+                Ok(Some(new)) if new.is_same_host(&file) => {
+                    children.follow(&new.nodes);
+                    present.send_if_modified(|old| std::mem::replace(old, new).nodes != old.nodes);
+                }
                 // systemd restarts a service that fails.
                 Ok(Some(_)) => {
                     return Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
@@ -76,12 +86,16 @@ pub async fn serve(
                 }
             }
             notifier.report(&children.status());
+            if children.are_idle() {
+                return Ok(());
+            }
         }
     };
     let mut outcome = Ok(());
     tokio::select! {
+        biased;
         ended = supervise => outcome = ended,
-        () = follow_members(world, directory, &file, &client) => {}
+        Some(()) = OptionFuture::from(client.as_ref().map(|client| follow_members(world, directory, present.subscribe(), client))) => {}
         () = signal() => tracing::info!("shutting down"),
     }
     notifier.send("STOPPING=1");
@@ -89,6 +103,7 @@ pub async fn serve(
         children.follow(&[]);
         notifier.report(&children.status());
         tokio::select! {
+            biased;
             () = sleep(TICK / 5) => {}
             // The children end with this process. That is safe: all acknowledged data is on stable storage.
             () = signal() => break,
@@ -117,13 +132,17 @@ pub(crate) async fn wait_for_stop(
     Ok(())
 }
 
-/// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own one a member. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
+/// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own ones members. Never returns.
+async fn follow_members(
+    world: &World,
+    directory: &MachineDirectory,
+    mut file: watch::Receiver<MachineFile>,
+    client: &Client,
+) {
     let mut failures = 0;
     loop {
-        let own = || directory.find().ok().flatten().and_then(|file| own_member(&file));
-        let (before, mut pause) = (own(), MEMBERS_INTERVAL);
-        match update_members(directory, known, client, before).await {
+        let (known, mut pause) = (file.borrow_and_update().clone(), MEMBERS_INTERVAL);
+        match update_members(directory, &known, client).await {
             Ok(()) => failures = 0,
             Err(failure) => {
                 failures += 1;
@@ -134,33 +153,25 @@ async fn follow_members(world: &World, directory: &MachineDirectory, known: &Mac
                 }
             }
         }
-        let end = Instant::now() + pause;
-        while Instant::now() < end && own() == before {
-            sleep(TICK).await;
+        if timeout(pause, file.changed()).await.is_ok() {
+            failures = 0;
         }
     }
 }
 
-fn own_member(file: &MachineFile) -> Option<NodeAddress> {
-    file.nodes_of(Role::Metadata).next().map(|node| NodeAddress { node: node.name.id, address: file.address_of(node) })
-}
-
-async fn update_members(
-    directory: &MachineDirectory,
-    known: &MachineFile,
-    client: &Client,
-    own: Option<NodeAddress>,
-) -> Result<(), Failure> {
+async fn update_members(directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
     let members = client.admin().members().await?;
     directory.update(known, |file| file.set_members(&members)).await?;
-    if let Some(own) = own.filter(|own| members.iter().all(|member| member.node != own.node)) {
-        let advice = |failure: Failure| Failure {
-            message: format!("metadata-{} is not a member: {}", own.node, failure.message),
-            ..failure
-        };
-        client.admin().add_metadata_node(own).await.map_err(|error| advice(error.into()))?;
-        tracing::info!("metadata-{} has joined the metadata cluster", own.node);
-        directory.update(known, |file| file.metadata.push(own.address.into())).await?;
+    let mut outcome = Ok(());
+    for node in known.nodes_of(Role::Metadata).filter(|own| members.iter().all(|member| member.node != own.name.id)) {
+        let (name, address) = (node.name, known.address_of(node));
+        if let Err(error) = client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await {
+            let failure = Failure::from(error);
+            outcome = Err(Failure { message: format!("{name} is not a member: {}", failure.message), ..failure });
+            continue;
+        }
+        tracing::info!("{name} has joined the metadata cluster");
+        directory.update(known, |file| file.metadata.push(address.into())).await?;
     }
-    Ok(())
+    outcome
 }

@@ -15,3 +15,8 @@ pub fn current() -> Build {
     let commit = VERSION.split_once('+').and_then(|(_, commit)| GitCommit::parse(commit));
     Build { commit, levels: LEVELS.get().copied().unwrap_or_default(), ..Build::default() }
 }
+
+/// Returns this program, for the commands of a machine.
+pub fn program() -> dfs_machine::Program {
+    dfs_machine::Program { build: current(), notes: crate::view::output::NOTES }
+}

@@ -33,12 +33,12 @@ impl MachineArgs {
 
     /// See [`MachineDirectory::open`].
     pub fn open(&self) -> Result<MachineDirectory, Failure> {
-        MachineDirectory::open(self.path(), Program { build: build::current(), notes: NOTES })
+        MachineDirectory::open(self.path(), build::program())
     }
 
     /// See [`MachineDirectory::create`].
     pub fn create(&self) -> Result<MachineDirectory, Failure> {
-        MachineDirectory::create(self.path(), Program { build: build::current(), notes: NOTES })
+        MachineDirectory::create(self.path(), build::program())
     }
 }
 

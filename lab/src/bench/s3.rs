@@ -47,7 +47,7 @@ impl S3Benchmark {
         let mut interrupt = Interrupt::listen()?;
         let (s3, client) = (launcher.s3()?, launcher.client(ClientSettings::default())?);
         let name: BucketName = format!("bench-{:016x}", world.entropy.number()).parse().expect("a valid name");
-        let bench = S3Bench::new(world, &client, s3, &name, self, launcher.notes)?;
+        let bench = S3Bench::new(world, &client, s3, &name, self, launcher.program.notes)?;
         let owner = Some(DEV_USER.to_owned());
         let request =
             CreateBucket { name: name.clone(), owner, adopts: false, has_locking: false, acl: BucketAcl::new() };
@@ -65,7 +65,7 @@ impl S3Benchmark {
             () = interrupt.received() => Err(Failure::interrupted()),
         };
         if cleaned.is_err() {
-            launcher.notes.tell(format_args!(
+            launcher.program.notes.tell(format_args!(
                 "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
             ));
         }

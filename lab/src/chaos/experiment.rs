@@ -164,7 +164,7 @@ impl<'a> Experiments<'a> {
             failed: 0,
         };
         let mut watch = Watch { began: Instant::now(), progress: Instant::now(), status, result };
-        self.launcher.notes.tell(format_args!("{fault} {node}"));
+        self.launcher.program.notes.tell(format_args!("{fault} {node}"));
         let outcome = self.follow(&mut watch, time).await;
         self.results.borrow_mut().push(FaultResult { failed: self.workload.failed() - failed, ..watch.result });
         outcome

@@ -27,7 +27,7 @@ pub struct LocalS3 {
 impl LocalS3 {
     /// Returns the address of [`LocalS3::gateway`].
     pub fn endpoint(&self) -> Endpoint {
-        Endpoint::loopback(self.gateway.port)
+        Endpoint::loopback(self.gateway.address.port())
     }
 }
 
@@ -59,7 +59,11 @@ impl Launcher {
         let credentials = read().map_err(|cause| {
             Failure::local_file("read", &path, &cause).hint("without this file, `dfs-cli cluster up` creates a new key")
         })?;
-        Ok(LocalS3 { gateway, endpoints: gateways.iter().map(|it| Endpoint::loopback(it.port)).collect(), credentials })
+        Ok(LocalS3 {
+            gateway,
+            endpoints: gateways.iter().map(|it| Endpoint::loopback(it.address.port())).collect(),
+            credentials,
+        })
     }
 }
 

@@ -4,16 +4,16 @@
 //! DIR/cluster.toml             ports of the nodes, id of the cluster
 //! DIR/client.toml              cluster file for clients
 //! DIR/s3.toml                  access key of the user `dev`, if the cluster has a gateway
-//! DIR/certs/                   certificates and keys
-//! DIR/nodes/NAME/node.toml     settings of a node
-//! DIR/nodes/NAME/data/         data of a node
-//! DIR/nodes/NAME/log           log of a node
-//! DIR/nodes/NAME/pid           process id of a node
+//! DIR/certs/                   the root key of the cluster, and the certificates of clients
+//! DIR/hosts/NAME/              the directory of a machine, with the log and the process id of its service
+//! DIR/nodes/NAME/              node.toml, data/, log and pid of a node
 //! DIR/lock                     locked by the command that changes the directory
 //! ```
 
+use crate::certificate::create_private;
 use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
+use dfs_machine::local;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -54,6 +54,11 @@ impl Layout {
         self.0.join("certs")
     }
 
+    /// Returns the directory with the directories of the machines.
+    pub fn hosts(&self) -> PathBuf {
+        self.0.join("hosts")
+    }
+
     /// Returns the file that commands lock.
     pub fn lock(&self) -> PathBuf {
         self.0.join("lock")
@@ -66,17 +71,17 @@ impl Layout {
 
     /// Returns the log of a node.
     pub fn log(&self, name: NodeName) -> PathBuf {
-        self.node(name).join("log")
+        self.node(name).join(local::LOG)
     }
 
     /// Returns the file with the process id of a node.
     pub fn pid(&self, name: NodeName) -> PathBuf {
-        self.node(name).join("pid")
+        self.node(name).join(local::PID)
     }
 
     /// Returns the file that names the fault which a node is told to have.
     pub fn fault(&self, name: NodeName) -> PathBuf {
-        self.node(name).join("fault")
+        self.node(name).join(local::FAULT)
     }
 
     /// Creates the cluster directory unless it exists. A new directory is accessible only to its owner.
@@ -89,14 +94,6 @@ impl Layout {
         let names = || std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
         let names = names().map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
         Ok(names.iter().all(|name| name == "lock"))
-    }
-}
-
-/// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.
-pub(super) fn create_private(path: &Path) -> Result<(), Failure> {
-    match DirBuilder::new().recursive(true).mode(0o700).create(path) {
-        Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        outcome => outcome.map_err(|cause| Failure::local_file("create directory", path, &cause)),
     }
 }
 

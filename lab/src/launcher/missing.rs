@@ -42,10 +42,6 @@ impl MissingNodes {
         Err(Failure::new(kind, messages.join("; ")).hint(hint))
     }
 
-    pub fn contains(&self, name: NodeName) -> bool {
-        self.reasons.contains_key(&name)
-    }
-
     /// Returns the missing nodes, each with the reason why it did not start.
     pub fn into_reasons(self) -> BTreeMap<NodeName, Failure> {
         self.reasons

@@ -99,7 +99,13 @@ mod tests {
     /// Returns a launcher that always draws the same port.
     fn launcher(byte: u8) -> Launcher {
         let world = World { entropy: Entropy::new(Constant(byte)), ..World::production("test") };
-        Launcher::new(&world, Path::new("/cluster"), false, dfs_machine::Notes(|_| ())).unwrap()
+        Launcher::new(
+            &world,
+            Path::new("/cluster"),
+            false,
+            dfs_machine::Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
+        )
+        .unwrap()
     }
 
     #[tokio::test]

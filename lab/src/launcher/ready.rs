@@ -1,11 +1,12 @@
 //! Waits until the nodes of a local cluster are ready. The metadata leader reports their state, except that of
 //! gateways: they are ready when they listen on their ports.
 
-use super::{Launcher, READY_TIMEOUT, log_file};
+use super::{Launcher, READY_TIMEOUT};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
+use dfs_machine::local::log_file;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

@@ -7,6 +7,7 @@ use dfs_core::id::{ClusterId, NodeName, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 
 /// Number of the format of `cluster.toml`. Files with another number are refused.
@@ -17,7 +18,7 @@ const HEADING: &str = "# A local cluster of dfs-cli. Written by `dfs-cli cluster
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub shape: Shape,
-    /// Port of each node on 127.0.0.1: TCP for a gateway, else UDP.
+    /// Port of each node: TCP for a gateway, else UDP.
     pub ports: BTreeMap<NodeName, u16>,
     /// Id of the cluster. Absent until the cluster has been ready once. After that, the cluster is never initialised
     /// again.
@@ -31,6 +32,8 @@ struct RecordFile {
     format: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hosts: Option<u16>,
     ports: BTreeMap<String, u16>,
 }
 
@@ -61,7 +64,7 @@ impl ClusterRecord {
         let ports: BTreeMap<NodeName, u16> = file.ports.into_iter().map(port).collect::<Option<_>>()?;
         let count = |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
         let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
-        let shape = shape.with_gateways(count(Role::Gateway)?).ok()?;
+        let shape = shape.with_gateways(count(Role::Gateway)?).ok()?.with_hosts(file.hosts.unwrap_or(1)).ok()?;
         let cluster = file.cluster.map(|cluster| cluster.parse()).transpose().ok()?;
         shape.names().eq(ports.keys().copied()).then_some(ClusterRecord { shape, ports, cluster })
     }
@@ -70,19 +73,23 @@ impl ClusterRecord {
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let ports = self.ports.iter().map(|(name, port)| (name.to_string(), *port)).collect();
-        let text = toml::to_string(&RecordFile { format: FORMAT, cluster, ports });
+        let hosts = Some(self.shape.hosts()).filter(|hosts| *hosts > 1);
+        let text = toml::to_string(&RecordFile { format: FORMAT, cluster, hosts, ports });
         let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
         local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
-    /// Returns the names and addresses of the metadata nodes.
-    pub fn metadata(&self) -> Vec<(NodeName, String)> {
-        let metadata = self.ports.iter().filter(|(name, _)| name.role == Role::Metadata);
-        metadata.map(|(name, port)| (*name, format!("127.0.0.1:{port}"))).collect()
+    /// Returns the address of a node of this cluster.
+    pub fn address(&self, name: NodeName) -> SocketAddr {
+        (Shape::host_address(self.shape.host_of(name)), self.ports[&name]).into()
     }
 
     pub fn metadata_addresses(&self) -> Vec<String> {
-        self.metadata().into_iter().map(|(_, address)| address).collect()
+        self.shape
+            .names()
+            .filter(|name| name.role == Role::Metadata)
+            .map(|name| self.address(name).to_string())
+            .collect()
     }
 }
 

@@ -5,6 +5,7 @@ use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::settings::write_quorum;
 use dfs_core::unit::count;
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 
 const METADATA_NODES_MAX: u16 = 7;
 const STORAGE_NODES_MAX: u16 = 64;
@@ -18,6 +19,7 @@ pub struct Shape {
     metadata: u16,
     storage: u16,
     gateways: u16,
+    hosts: u16,
 }
 
 /// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
@@ -29,13 +31,16 @@ pub struct RequestedShape {
     pub storage: Option<u16>,
     /// Number of S3 gateways; a cluster can get more later.
     pub gateways: Option<u16>,
+    /// Number of hosts.
+    pub hosts: Option<u16>,
 }
 
 impl RequestedShape {
     /// Checks the numbers, and takes those that are absent from `other`.
     pub fn or(self, other: Shape) -> Result<Shape, Failure> {
         Shape::new(self.metadata.unwrap_or(other.metadata), self.storage.unwrap_or(other.storage))?
-            .with_gateways(self.gateways.unwrap_or(other.gateways))
+            .with_gateways(self.gateways.unwrap_or(other.gateways))?
+            .with_hosts(self.hosts.unwrap_or(other.hosts))
     }
 }
 
@@ -61,7 +66,7 @@ impl Shape {
                 format!("{many} storage nodes are too many for one machine"),
                 format!("use at most -s {STORAGE_NODES_MAX}"),
             ),
-            _ => Ok(Shape { metadata, storage, gateways: 0 }),
+            _ => Ok(Shape { metadata, storage, gateways: 0, hosts: 1 }),
         }
     }
 
@@ -75,6 +80,41 @@ impl Shape {
             .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
         }
         Ok(Shape { gateways, ..self })
+    }
+
+    /// Checks and changes the number of hosts. Each needs a storage node.
+    pub fn with_hosts(self, hosts: u16) -> Result<Shape, Failure> {
+        if (1..=self.storage).contains(&hosts) {
+            return Ok(Shape { hosts, ..self });
+        }
+        Err(Failure::new(FailureKind::Usage, format_args!("{} storage nodes cannot be on {hosts} hosts", self.storage))
+            .hint("give each host a storage node, as in --hosts 4 -s 8"))
+    }
+
+    /// Returns the number of hosts.
+    pub fn hosts(self) -> u16 {
+        self.hosts
+    }
+
+    /// Returns the host of a node, from 1. Metadata nodes take turns, storage nodes are in blocks, and gateways are on the first.
+    pub fn host_of(self, node: NodeName) -> u16 {
+        let (place, hosts) = (node.id.0 - 1, u64::from(self.hosts));
+        let host = match node.role {
+            Role::Metadata => place % hosts,
+            Role::Storage => place * hosts / u64::from(self.storage),
+            _ => 0,
+        };
+        u16::try_from(host + 1).expect("it is one of the hosts")
+    }
+
+    /// Returns the name of a host. A single one is called by its address.
+    pub fn host_name(self, host: u16) -> String {
+        if self.hosts == 1 { Shape::host_address(host).to_string() } else { format!("h{host}") }
+    }
+
+    /// Returns the loopback address of a host.
+    pub fn host_address(host: u16) -> IpAddr {
+        Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + u32::from(host) - 1).into()
     }
 
     /// Returns the number of gateways.
@@ -112,13 +152,16 @@ impl Shape {
 
 impl Default for Shape {
     fn default() -> Self {
-        Shape { metadata: 3, storage: 3, gateways: 1 }
+        Shape { metadata: 3, storage: 3, gateways: 1, hosts: 1 }
     }
 }
 
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} metadata and {} storage nodes", self.metadata, self.storage)?;
+        if self.hosts > 1 {
+            write!(f, " on {} hosts", self.hosts)?;
+        }
         match self.gateways {
             0 => Ok(()),
             gateways => write!(f, ", and {}", count(gateways.into(), "S3 gateway", "S3 gateways")),

@@ -3,6 +3,7 @@
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::NodeName;
+use dfs_machine::local;
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
@@ -58,6 +59,11 @@ impl Launcher {
         let processes = self.processes()?;
         let names = processes.iter().map(|(name, _)| *name).collect();
         self.stop_or_kill(processes).await?;
+        let end = Instant::now() + KILL_TIMEOUT;
+        while Instant::now() < end && self.running_services().iter().any(|service| service.signal(Signal::KILL).is_ok())
+        {
+            sleep(POLL_INTERVAL).await;
+        }
         // Crashed nodes leave their pid files behind.
         for name in self.record()?.shape.names() {
             let _ = std::fs::remove_file(self.layout.pid(name));
@@ -67,11 +73,15 @@ impl Launcher {
 
     /// Stops only the nodes that this launcher has started.
     pub async fn stop_started(&self) -> Result<(), Failure> {
-        let own: Processes = {
-            let children = self.children.lock();
-            children.iter().filter_map(|(name, child)| Some((*name, Process::with_pid(child.id())?))).collect()
-        };
-        self.stop_or_kill(own).await
+        let started = self.started.lock().clone();
+        started.iter().for_each(|name| drop(std::fs::remove_file(self.layout.node(*name).join(local::START))));
+        self.stop_or_kill(started.into_iter().filter_map(|name| Some((name, self.running(name)?))).collect()).await
+    }
+
+    /// Returns the services that are running. That of a cluster of 0.1.0 is in the directory of the certificates.
+    fn running_services(&self) -> Vec<Process> {
+        let hosts = std::fs::read_dir(self.layout.hosts()).into_iter().flatten().flatten().map(|host| host.path());
+        hosts.chain([self.layout.certificates()]).filter_map(|host| self.process(&host.join(local::PID))).collect()
     }
 
     /// Kills all running nodes with SIGKILL.
@@ -83,12 +93,12 @@ impl Launcher {
     /// call it.
     pub fn destroy(&self) {
         let Ok(processes) = self.processes() else { return };
-        for (_, process) in processes {
-            let _ = process.signal(Signal::KILL);
-        }
-        for (_, mut child) in self.children.lock().drain(..) {
-            let _ = child.kill();
-            let _ = child.wait();
+        let processes: Vec<_> =
+            self.running_services().into_iter().chain(processes.into_iter().map(|(_, it)| it)).collect();
+        processes.iter().for_each(|process| drop(process.signal(Signal::KILL)));
+        let end = Instant::now() + KILL_TIMEOUT;
+        while Instant::now() < end && processes.iter().any(Process::is_running) {
+            std::thread::yield_now();
         }
         let _ = self.remove_directory();
     }
@@ -136,7 +146,7 @@ impl Launcher {
             Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(Failure::local_file("remove", path, &cause)),
             _ => Ok(()),
         };
-        for directory in [root.join("nodes"), self.layout.certificates()] {
+        for directory in [root.join("nodes"), self.layout.hosts(), self.layout.certificates()] {
             check(&directory, std::fs::remove_dir_all(&directory))?;
         }
         for file in [self.layout.access_key(), self.layout.client(), self.layout.record(), self.layout.lock()] {

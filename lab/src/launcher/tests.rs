@@ -2,39 +2,31 @@ use super::*;
 use dfs_machine::Notes;
 use std::process::Command;
 
-/// Creates a launcher that runs a shell script instead of `dfs-cli`. `program` is the text of the script.
-///
-/// Another process writes the script. If this one did, a process that another test starts meanwhile could still have the
-/// script open for writing, and Linux does not run such files (`ETXTBSY`).
-fn launcher(world: &World, directory: &Path, program: &str) -> Launcher {
-    let executable = directory.join("program");
-    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 700 "$0""#;
-    let written = Command::new("sh").args(["-c", write]).arg(&executable).arg(program).status().unwrap();
-    assert!(written.success());
-    Launcher { executable, ..Launcher::new(world, &directory.join("cluster"), false, Notes(|_| ())).unwrap() }
+fn launcher(world: &World, directory: &Path) -> Launcher {
+    let program = Program { build: Default::default(), notes: Notes(|_| ()) };
+    Launcher::new(world, &directory.join("cluster"), false, program).unwrap()
 }
 
-/// Creates a cluster and starts its first node, without waiting until the node is ready.
+/// Creates a cluster, and starts a process that stands for its first node.
 fn start_one(launcher: &Launcher) -> NodeName {
     launcher.layout.create().unwrap();
-    let record = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap();
-    launcher.create_certificates(&record).unwrap();
-    let name = record.shape.names().next().unwrap();
-    launcher.spawn(&record, name, false).unwrap();
+    let name = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap().shape.names().next().unwrap();
+    std::fs::create_dir_all(launcher.layout.node(name)).unwrap();
+    let mut command = Command::new("sh");
+    let child = dfs_machine::local::spawn(command.args(["-c", "exec sleep 600"]), &launcher.layout.node(name));
+    launcher.services.lock().push(child.unwrap());
     name
 }
 
 fn shape(metadata: Option<u16>, storage: Option<u16>) -> RequestedShape {
-    RequestedShape { metadata, storage, gateways: Some(0) }
+    RequestedShape { metadata, storage, gateways: Some(0), hosts: None }
 }
-
-const RUNS: &str = "exec sleep 600";
 
 #[tokio::test]
 async fn a_node_is_killed_and_its_pid_forgotten() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
-    let launcher = launcher(&world, directory.path(), RUNS);
+    let launcher = launcher(&world, directory.path());
     let name = start_one(&launcher);
     let nodes = launcher.nodes().unwrap();
     assert_eq!(nodes.len(), 2);
@@ -55,9 +47,9 @@ async fn a_node_is_killed_and_its_pid_forgotten() {
 async fn another_launcher_stops_what_one_has_started() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
-    let first = launcher(&world, directory.path(), RUNS);
+    let first = launcher(&world, directory.path());
     let name = start_one(&first);
-    let second = launcher(&world, directory.path(), RUNS);
+    let second = launcher(&world, directory.path());
     assert_eq!(second.down().await.unwrap(), [name]);
     assert!(first.running(name).is_none());
     assert_eq!(second.purge().await.unwrap(), []);
@@ -66,22 +58,10 @@ async fn another_launcher_stops_what_one_has_started() {
 }
 
 #[tokio::test]
-async fn a_node_that_ends_while_it_starts_is_named_with_its_last_message() {
-    let world = World::production("test");
-    let directory = tempfile::tempdir().unwrap();
-    let launcher = launcher(&world, directory.path(), "echo 'error: no disk' >&2; exit 1");
-    let failure = launcher.up(shape(Some(1), Some(1))).await.unwrap_err();
-    let message = failure.message.strip_prefix("metadata-1").or(failure.message.strip_prefix("storage-1"));
-    assert_eq!(message, Some(" ended while it was starting; last log message: no disk"));
-    launcher.stop_started().await.unwrap();
-    assert!(launcher.running_nodes().unwrap().is_empty());
-}
-
-#[tokio::test]
 async fn another_shape_than_the_directorys_is_refused() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
-    let launcher = launcher(&world, directory.path(), RUNS);
+    let launcher = launcher(&world, directory.path());
     assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
     assert!(!directory.path().join("cluster").exists());
     launcher.layout.create().unwrap();
@@ -95,7 +75,7 @@ async fn another_shape_than_the_directorys_is_refused() {
 async fn a_directory_with_something_else_in_it_is_left_alone() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
-    let launcher = launcher(&world, directory.path(), RUNS);
+    let launcher = launcher(&world, directory.path());
     launcher.layout.create().unwrap();
     let file = directory.path().join("cluster/thesis.tex");
     std::fs::write(&file, "precious").unwrap();
@@ -115,7 +95,7 @@ async fn a_directory_with_something_else_in_it_is_left_alone() {
 async fn destroying_ends_everything_at_once() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
-    let launcher = launcher(&world, directory.path(), RUNS);
+    let launcher = launcher(&world, directory.path());
     let name = start_one(&launcher);
     let process = launcher.running(name).unwrap();
     launcher.destroy();

@@ -26,13 +26,17 @@ pub struct ServiceDisk {
     pub path: PathBuf,
     /// The label that the directory must have.
     pub label: DiskLabel,
+    /// The directory of a node of a local cluster.
+    pub(super) home: Option<PathBuf>,
 }
 
 impl ServiceDisk {
     /// Describes the directory in the `settings` of a node of this machine.
     pub fn new(machine: MachineDirectory, settings: &NodeSettings) -> Result<ServiceDisk, Failure> {
-        let label = DiskLabel { node: settings.name(), cluster: machine.read()?.cluster };
-        Ok(ServiceDisk { machine, path: settings.data.clone(), label })
+        let file = machine.read()?;
+        let label = DiskLabel { node: settings.name(), cluster: file.cluster };
+        let home = file.nodes.iter().find(|node| node.name == label.node).and_then(|node| machine.home_of(node));
+        Ok(ServiceDisk { machine, path: settings.data.clone(), label, home })
     }
 
     /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.

@@ -66,7 +66,7 @@ impl Children {
         for child in &mut self.children {
             let name = child.node.name;
             let failure = match &mut child.state {
-                ChildState::Waiting { until } if *until <= Instant::now() => {
+                ChildState::Waiting { until } if is_due(&self.directory, &child.node, *until) => {
                     match self.directory.system.start(self.directory.root(), &child.node) {
                         Ok(process) => {
                             child.state = ChildState::Running { process, since: Instant::now() };
@@ -82,11 +82,22 @@ impl Children {
                 }
                 _ => continue,
             };
+            if child.node.home.is_some() {
+                tracing::info!("{failure}");
+                child.state = ChildState::Waiting { until: Instant::now() };
+                continue;
+            }
             child.failures += 1;
             let pause = RESTART_BACKOFF.after(child.failures, self.entropy.number());
             tracing::warn!("{failure}; it is started again in {:.1} s", pause.as_secs_f64());
             child.state = ChildState::Waiting { until: Instant::now() + pause };
         }
+    }
+
+    /// Returns true if all nodes are of a local cluster, and none runs.
+    pub fn are_idle(&self) -> bool {
+        let is_idle = |child: &Child| child.node.home.is_some() && matches!(child.state, ChildState::Waiting { .. });
+        !self.children.is_empty() && self.children.iter().all(is_idle)
     }
 
     pub fn are_stopped(&self) -> bool {
@@ -142,4 +153,11 @@ impl Child {
 /// Returns how long a node has to stop before it is killed.
 pub fn stop_time(role: Role) -> Duration {
     if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
+}
+
+/// Returns true if a node that is down should start now. That of a local cluster waits for a request instead of the time `until`.
+fn is_due(directory: &MachineDirectory, node: &MachineNode, until: Instant) -> bool {
+    directory
+        .home_of(node)
+        .map_or(until <= Instant::now(), |home| directory.system.has(&home.join(crate::local::START)))
 }

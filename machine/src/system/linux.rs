@@ -120,13 +120,15 @@ impl System for Linux {
     }
 
     fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
+        let (id, parent) = (node.name.id.to_string(), std::process::id().to_string());
+        let arguments = ["node", node.name.role.word(), "--node", &id, "--end-with-parent", &parent, "--machine"];
+        let arguments = [&arguments.map(OsString::from)[..], &[directory.into()]].concat();
+        if let Some(home) = &node.home {
+            return Ok(Box::new(crate::local::start(&directory.join(home), &arguments)?));
+        }
         // A package may have replaced the program since the service started. A node must not get the new one by a crash.
         let mut command = Command::new("/proc/self/exe");
-        command
-            .arg0("dfs-cli")
-            .args(["node", node.name.role.word(), "--node", &node.name.id.to_string(), "--machine"])
-            .arg(directory);
-        command.args(["--end-with-parent", &std::process::id().to_string()]);
+        command.arg0("dfs-cli").args(arguments);
         let is_own = |name: &OsString| {
             ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
         };

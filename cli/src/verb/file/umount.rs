@@ -4,7 +4,7 @@ use crate::command::runtime;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_lab::launcher::Process;
+use dfs_machine::local::Process;
 use dfs_mount::{MountPoint, MountStatus};
 use std::io::ErrorKind;
 use std::path::PathBuf;

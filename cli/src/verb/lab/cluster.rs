@@ -4,6 +4,7 @@ pub mod env;
 pub mod name;
 mod up;
 
+use crate::command::build;
 use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::confirmation::confirmed;
 use crate::command::connect::{ClusterArgs, ClusterChoice};
@@ -42,7 +43,7 @@ pub struct ClusterVerbArgs {
 enum ClusterVerb {
     /// Start a local cluster, or the stopped nodes of an existing one
     #[command(
-        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 --cluster small -d\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who may create buckets; the output has its access key."
+        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 --cluster small -d\n  dfs-cli cluster up --hosts 4 -s 8\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who may create buckets; the output has its access key."
     )]
     Up {
         #[command(flatten)]
@@ -155,13 +156,13 @@ impl DirectoryArgs {
     pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
         let path = self.dir.clone().map_or_else(|| self.choice.local_path(), Ok)?;
         if !path.is_file() {
-            return Launcher::new(world, &path, false, NOTES);
+            return Launcher::new(world, &path, false, build::program());
         }
         let path = std::path::absolute(&path).map_err(|cause| Failure::local_file("find", &path, &cause))?;
         let layout = Layout::of(path.parent().unwrap_or(&path))?;
         // Another cluster file may be in the same directory as a local cluster, and describe another cluster.
         if layout.client() == path && layout.record().exists() {
-            return Launcher::new(world, layout.root(), false, NOTES);
+            return Launcher::new(world, layout.root(), false, build::program());
         }
         Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
             .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
@@ -268,7 +269,7 @@ fn table(nodes: &[LocalNode]) -> Table<4> {
     for node in nodes {
         let state = if node.pid.is_some() { "running" } else { "stopped" };
         let pid = node.pid.map_or("-".to_owned(), |pid| pid.to_string());
-        table.row([&node.name, &state, &pid, &format_args!("127.0.0.1:{}", node.port)]);
+        table.row([&node.name, &state, &pid, &node.address]);
     }
     table
 }
@@ -297,7 +298,7 @@ struct LocalNodeReport {
 fn status_json(directory: &str, nodes: &[LocalNode]) -> LocalClusterReport {
     let node = |node: &LocalNode| LocalNodeReport {
         name: node.name.to_string(),
-        address: format!("127.0.0.1:{}", node.port),
+        address: node.address.to_string(),
         pid: node.pid,
         log: node.log.display().to_string(),
     };
@@ -329,11 +330,14 @@ struct ShapeArgs {
     /// Number of S3 gateways; a cluster can get more later [default: 1]
     #[arg(short, long, value_name = "N")]
     gateways: Option<u16>,
+    /// Number of hosts, named h1, h2, …, among which the nodes are divided [default: 1]
+    #[arg(long, value_name = "N")]
+    hosts: Option<u16>,
 }
 
 impl From<ShapeArgs> for RequestedShape {
-    fn from(ShapeArgs { metadata, storage, gateways }: ShapeArgs) -> RequestedShape {
-        RequestedShape { metadata, storage, gateways }
+    fn from(ShapeArgs { metadata, storage, gateways, hosts }: ShapeArgs) -> RequestedShape {
+        RequestedShape { metadata, storage, gateways, hosts }
     }
 }
 
@@ -354,7 +358,8 @@ mod tests {
     #[test]
     fn a_node_that_does_not_run_has_no_pid() {
         let log = PathBuf::from("/c/nodes/storage-2/log");
-        let node = LocalNode { name: "storage-2".parse().unwrap(), port: 20_001, pid: None, log };
+        let node =
+            LocalNode { name: "storage-2".parse().unwrap(), address: ([127, 0, 0, 1], 20_001).into(), pid: None, log };
         let shown = table(std::slice::from_ref(&node)).to_string();
         assert_eq!(shown.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
         let json = value(&status_json("/c", &[node]));

@@ -45,7 +45,7 @@ impl DemoArgs {
         let name = base_name(&file).ok().filter(is_text).map_or_else(fallback, Ok)?;
 
         let mut journal = Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
-        let outcome = demo::run(world, (&file, &name), self.keep, &mut journal).await;
+        let outcome = demo::run(world, crate::command::build::current(), (&file, &name), self.keep, &mut journal).await;
         print(format_args!("\n{}", journal.table(lay_out)))?;
         let kept = outcome?;
         if cfg!(debug_assertions) {

@@ -77,7 +77,13 @@ impl JoinArgs {
         let directory = self.machine.create()?;
         let GatewayArgs { s3_listen, tls_certificate, tls_key, allow_http } = self.gateway;
         let gateway = GatewayOptions { s3_listen, tls_certificate, tls_key, allow_http };
-        let joining = Joining { data: self.data, waivers: self.checks.into(), host: self.host.into(), gateway };
+        let joining = Joining {
+            data: self.data,
+            local: Vec::new(),
+            waivers: self.checks.into(),
+            host: self.host.into(),
+            gateway,
+        };
         let (file, has_changed) =
             runtime::run_interruptible(async |world| joining.run(&world, &directory, &invitation).await)?;
         match has_changed {

@@ -19,6 +19,9 @@ It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each d
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ServeArgs {
+    /// End the service when the parent process with this id ends
+    #[arg(long, value_name = "PID", hide = true)]
+    end_with_parent: Option<i32>,
     #[command(flatten)]
     machine: MachineArgs,
 }
@@ -27,6 +30,7 @@ impl ServeArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let file = prepare(&directory)?;
+        self.end_with_parent.map(dfs_machine::node::end_with).transpose()?;
         runtime::run(async |world| {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = world.scope.spawn(repeats.report()).owned();

@@ -13,7 +13,7 @@ use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_machine::directory::MachineDirectory;
 use dfs_machine::node as daemon;
-use dfs_machine::node::{Initialisation, ServiceDisk, gateway};
+use dfs_machine::node::{ServiceDisk, gateway};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsError, SettingsFile, Sources};
 use flags::SettingFlags;
@@ -53,15 +53,9 @@ pub struct NodeArgs {
     /// With --init: a cluster-wide setting, as in `dfs-cli settings set`
     #[arg(long = "set", requires = "init", value_name = "KEY=VALUE")]
     changes: Vec<SettingChange>,
-    /// Do not fail if the cluster is already initialised
-    #[arg(long, requires = "init", hide = true)]
-    unless_done: bool,
     /// End this node when the parent process with this id ends
     #[arg(long, value_name = "PID", hide = true)]
     end_with_parent: Option<i32>,
-    /// On SIGUSR1, begin the fault that this file names
-    #[arg(long, value_name = "FILE", hide = true)]
-    fault_file: Option<PathBuf>,
     #[command(flatten, next_help_heading = "Settings")]
     flags: SettingFlags,
 }
@@ -83,8 +77,7 @@ impl NodeArgs {
             }
             Some(members) => {
                 members.check(&settings)?;
-                let cluster = InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? };
-                Some(Initialisation { cluster, unless_done: self.unless_done })
+                Some(InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? })
             }
             None => None,
         };
@@ -95,8 +88,7 @@ impl NodeArgs {
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
         let threads = if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
-        let work =
-            daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats.report(), self.fault_file);
+        let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats.report());
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
             // The nodes of a service share one log.
             Some(ServiceDisk { label, path, .. }) => {
@@ -131,7 +123,7 @@ impl NodeArgs {
     }
 
     fn run_gateway(self) -> Result<(), Failure> {
-        if self.join || self.init || self.fault_file.is_some() {
+        if self.join || self.init {
             return Err(
                 Failure::new(FailureKind::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );

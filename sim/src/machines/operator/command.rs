@@ -12,7 +12,7 @@ use dfs_machine::disk::NamedPath;
 use dfs_machine::disks::{self, DiskChoice, Removal};
 use dfs_machine::enrolment::{HostOptions, Waivers};
 use dfs_machine::file::MachineFile;
-use dfs_machine::join::{GatewayOptions, Joining};
+use dfs_machine::join::Joining;
 use dfs_machine::leave::leave;
 use dfs_machine::replace::Replacement;
 use std::future::pending;
@@ -113,13 +113,12 @@ impl<'o> Operator<'o> {
             self.user.client().joining().invite(InvitedRole::Storage, 1, Duration::from_secs(3600)).await?;
         let joining = Joining {
             data: (0..=self.up_to(1) + 1).map(|_| named(&host.mount(None))).collect(),
-            waivers: Waivers::default(),
             host: HostOptions {
                 address: Some(host.address()),
                 name: Some(host.name().to_owned()),
                 ..HostOptions::default()
             },
-            gateway: GatewayOptions::default(),
+            ..Joining::default()
         };
         let joined = self.run(host, "join", async |world| joining.run(world, &host.directory, &invitation).await).await;
         joined.map_err(|failure| must_succeed("join", &failure))?;

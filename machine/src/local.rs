@@ -1,0 +1,91 @@
+//! The nodes of a local cluster. Each has a directory of its own, its *home*, and runs only when it is asked to.
+//!
+//! ```text
+//! node.toml    its settings, in place of those in machine.toml
+//! data/        its data, which may be deleted while it is down
+//! log, pid     its output and its process
+//! start        asks the service to start it once
+//! fault        the fault that it begins at the next SIGUSR1
+//! ```
+
+pub mod log_file;
+mod process;
+
+pub use process::Process;
+
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
+use dfs_core::id::Role;
+use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+/// The name of the settings in a home.
+pub const SETTINGS: &str = "node.toml";
+/// The name of the data directory.
+pub const DATA: &str = "data";
+/// The name of the log.
+pub const LOG: &str = "log";
+/// The name of the file that identifies the process.
+pub const PID: &str = "pid";
+/// The name of the request to start. The service removes it when the process has started, or cannot.
+pub const START: &str = "start";
+/// The name of the file with the fault.
+pub const FAULT: &str = "fault";
+/// The only setting that a local node takes from its environment, so that it can behave as on an ordinary network.
+pub(crate) const VARIABLE: &str = "DFS_MAX_UDP_PAYLOAD_BYTES";
+
+/// Where a new node of a local cluster is.
+#[derive(Clone, Debug)]
+pub struct LocalPlace {
+    /// Its role.
+    pub role: Role,
+    /// Its port.
+    pub port: u16,
+    /// Its home, from the directory of the machine. It must exist.
+    pub home: PathBuf,
+}
+
+/// The contents of [`START`].
+#[derive(Serialize, Deserialize)]
+struct StartRequest {
+    program: OsString,
+    environment: Vec<(OsString, OsString)>,
+}
+
+/// Asks the service to start the node in `home` with this program, and with the environment of this process.
+pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
+    let request = StartRequest { program: program.into(), environment: std::env::vars_os().collect() };
+    let text = serde_json::to_vec(&request).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    local_file::replace(&home.join(START), &text, 0o600)
+}
+
+/// Starts a node as its [`START`] says. The reason for a failure also goes to its log.
+pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
+    let start = || {
+        let StartRequest { program, environment } = serde_json::from_slice(&std::fs::read(home.join(START))?)?;
+        spawn(Command::new(program).args(arguments).env_clear().envs(environment), home)
+    };
+    let started = start().inspect_err(|cause| {
+        let _ = log_file::open(&home.join(LOG)).and_then(|mut log| writeln!(log, "error: cannot start it: {cause}"));
+    });
+    let _ = std::fs::remove_file(home.join(START));
+    started
+}
+
+/// Runs `command` in the directory `home`, with the files [`LOG`] and [`PID`] there. Ctrl-C on the terminal does not reach it.
+pub fn spawn(command: &mut Command, home: &Path) -> io::Result<Child> {
+    let log = log_file::open(&home.join(LOG))?;
+    command.arg0("dfs-cli").process_group(0).current_dir(home).stdin(Stdio::null());
+    let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
+    // A process that has already ended gets no pid file. Its log has the reason.
+    if let Some(Err(failure)) = Process::with_pid(child.id()).map(|process| process.write(&home.join(PID))) {
+        // Without a pid file, no command could stop it.
+        child.kill().and_then(|()| child.wait())?;
+        return Err(io::Error::other(failure));
+    }
+    Ok(child)
+}

@@ -3,13 +3,41 @@
 groups:
   - name: dfs
     rules:
-      - alert: DfsNodeDown
-        expr: up{job="dfs"} == 0
+      - alert: DfsHostDown
+        expr: max by (host) (dfs_host_down) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: host_down
+          summary: "the host {{ $labels.host }} is down; repair replaces its copies"
+      - alert: DfsDiskFailed
+        expr: max by (disk) (dfs_disk_failed) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          problems: disk_failed
+          summary: "{{ $labels.disk }} has failed; repair replaces its copies; see dfs-cli disks replace"
+      - alert: DfsGatewayDown
+        expr: max(dfs_problems{kind="gateways_down"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          problems: gateways_down
+          summary: "an S3 gateway does not run; see dfs-cli status"
+      - alert: DfsNoGateway
+        expr: max(dfs_gateways{state="down"}) > 0 and max(dfs_gateways{state="running"}) == 0 unless on () dfs_maintenance == 1
         for: 1m
         labels: {severity: page}
         annotations:
-          problems: storage_nodes_degraded metadata_nodes_degraded unreachable
-          summary: "{{ $labels.instance }} does not respond"
+          problems: gateways_down host_down
+          summary: "no S3 gateway runs"
+      - alert: DfsNodeDown
+        expr: count(up{job="dfs"} == 0) unless on () (dfs_healthy == 0 or dfs_maintenance == 1 or dfs_gateways{state="down"} > 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          problems: unreachable
+          summary: "Prometheus cannot read {{ $value }} nodes, and the cluster reports no reason"
       - alert: DfsNoLeader
         expr: sum(dfs_raft_is_leader) == 0 or max(dfs_raft_leader_known) == 0 or absent(dfs_raft_is_leader)
         for: 30s
@@ -25,21 +53,22 @@ groups:
           problems: "{{ $labels.kind }}"
           summary: "data cannot be read or written, or may be lost ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsLastingProblem
-        expr: max by (kind) (dfs_problems{level=~"warning|unknown"}) > 0
+        expr: |
+          max by (kind) (dfs_problems{level=~"warning|unknown", kind!~"host_down|disk_failed|chunks_under_replicated|metadata_nodes_degraded"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           problems: "{{ $labels.kind }}"
           summary: "the cluster has not been healthy for half an hour ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsMetadataNodeSilent
-        expr: dfs_metadata_nodes_responding < dfs_metadata_nodes
+        expr: max by (node) (dfs_metadata_node_degraded) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           problems: metadata_nodes_degraded
-          summary: "a metadata node does not respond or stores no log entries; without another one the quorum may be lost"
+          summary: "{{ $labels.node }} does not respond or stores no log entries; without another one the quorum may be lost"
       - alert: DfsMetadataNodeBehind
-        expr: dfs_raft_member_lag_entries > 10000
+        expr: dfs_raft_member_lag_entries > 10000 unless on () (dfs_host_down or dfs_maintenance == 1)
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -92,8 +121,8 @@ groups:
           summary: "A storage node is draining or waits to be removed; see dfs-cli status"
       - alert: DfsStorageNodeDead
         expr: max by (node) (dfs_storage_node_dead) > 0
-        for: 1m
-        labels: {severity: page}
+        for: 5m
+        labels: {severity: ticket}
         annotations:
           problems: storage_nodes_degraded
           summary: "{{ $labels.node }} is dead; its chunks are being copied to other nodes"
@@ -105,16 +134,16 @@ groups:
           problems: chunks_unavailable
           summary: "chunks have no live, intact copy; dfs-cli fsck --unavailable names the files"
       - alert: DfsRepairStuck
-        expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0
+        expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0 unless on () (dfs_host_down or dfs_maintenance == 1)
         for: 15m
         labels: {severity: ticket}
         annotations:
           problems: chunks_under_replicated chunks_with_last_copy chunks_unavailable
           summary: "chunks have too few copies and repair is not progressing; see dfs-cli status"
       - alert: DfsStoreTakesNoChunks
-        expr: dfs_store_refuses_chunks == 1
-        for: 1m
-        labels: {severity: page}
+        expr: dfs_store_refuses_chunks == 1 unless on () dfs_disk_failed
+        for: 5m
+        labels: {severity: ticket}
         annotations:
           problems: storage_disks_full storage_disks_hang storage_nodes_degraded
           summary: "{{ $labels.instance }} accepts no chunks: its disk is full, has failed or hangs"
@@ -188,7 +217,7 @@ groups:
           problems: storage_nodes_degraded no_leader
           summary: "{{ $labels.instance }} cannot reach the metadata leader"
       - alert: DfsCopiesPending
-        expr: dfs_pending_copies > 1000
+        expr: dfs_pending_copies > 1000 unless on () (dfs_host_down or dfs_maintenance == 1)
         for: 30m
         labels: {severity: ticket}
         annotations:

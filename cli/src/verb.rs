@@ -22,7 +22,7 @@ use file::{
     sync, umount, undelete, upload, verify,
 };
 use lab::{bench, chaos, demo};
-use machine::{disks, doctor, init, invite, join, leave, serve};
+use machine::{disks, doctor, init, invite, join, leave, serve, set_address};
 use node::{certs, run};
 
 #[derive(Debug, Subcommand)]
@@ -136,6 +136,8 @@ pub enum Verb {
     Serve(serve::ServeArgs),
     /// List, add, replace and remove the disks of this machine
     Disks(disks::DisksArgs),
+    /// Change the address of this machine
+    SetAddress(set_address::SetAddressArgs),
     /// Move all data off this machine, and leave the cluster
     Leave(leave::LeaveArgs),
     /// Check this machine and its way to the cluster
@@ -212,6 +214,7 @@ impl Verb {
             Verb::Join(arguments) => arguments.run(),
             Verb::Serve(arguments) => arguments.run(),
             Verb::Disks(arguments) => arguments.run(),
+            Verb::SetAddress(arguments) => arguments.run(),
             Verb::Leave(arguments) => arguments.run(),
             Verb::Doctor(arguments) => arguments.run(),
             Verb::Cluster(arguments) => arguments.run(),

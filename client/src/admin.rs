@@ -2,13 +2,16 @@
 
 mod credential;
 mod keeper;
+mod node_choice;
 mod node_report;
 mod retirement;
 mod revocation;
 mod upgrade;
 
 pub use credential::PreparedDescent;
+use dfs_core::wire::metadata::GatewayInfo;
 pub use keeper::LostKeeper;
+pub use node_choice::{InvalidNodeChoice, NodeChoice};
 pub use node_report::{Leaderless, NodeReport};
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
@@ -41,13 +44,15 @@ use tokio::time::Instant;
 /// How long [`Admin::path_mtu`] waits for larger datagrams.
 const MTU_SEARCH: Duration = Duration::from_secs(2);
 
-/// All metadata nodes and storage nodes of a cluster.
+/// All nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNodes {
     /// The metadata nodes of the cluster.
     pub metadata: Vec<MetadataNodeInfo>,
     /// The storage nodes of the cluster, sorted by node id.
     pub storage: Vec<StorageNodeInfo>,
+    /// The S3 gateways that machines run.
+    pub gateways: Vec<GatewayInfo>,
 }
 
 /// What the metadata nodes that respond report about themselves, by their id.
@@ -126,12 +131,13 @@ impl Admin {
 
     /// Returns all metadata nodes and storage nodes of the cluster.
     pub async fn nodes(&self) -> Result<ClusterNodes, ClientError> {
-        let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new() };
+        let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new(), gateways: Vec::new() };
         let mut after: Option<NodeId> = None;
         loop {
             let page: NodePage = self.0.leader.ask(&ListNodes { after }, Subject::Cluster).await?;
             nodes.metadata.extend(page.metadata);
             nodes.storage.extend(page.storage);
+            nodes.gateways.extend(page.gateways.0);
             let last = nodes.storage.last().map(|node| node.address.node);
             if !page.more {
                 return Ok(nodes);

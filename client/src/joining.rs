@@ -4,9 +4,11 @@ use crate::admin::Admin;
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::invitation::Invitation;
+use dfs_core::id::NodeId;
 use dfs_core::id::{History, KeyId, NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::wire::metadata::ReportHost;
 use dfs_core::wire::metadata::{
     InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder, ListHolders,
     ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, RevokeIssuers, SetIssuer,
@@ -33,6 +35,11 @@ impl Joining<'_> {
     #[must_use]
     pub fn credentials(&self) -> &Identity {
         self.0.endpoint.credentials()
+    }
+
+    /// Sends the report of the service of a machine. Returns those of its storage nodes that are silent or refuse chunks.
+    pub async fn report_host(&self, report: &ReportHost) -> Result<Vec<NodeId>, ClientError> {
+        self.0.leader.ask(report, Subject::Cluster).await
     }
 
     /// Makes an invitation that can be used `uses` times within `validity`. Only administrators can.

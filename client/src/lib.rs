@@ -76,8 +76,8 @@ mod writer;
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
 pub use admin::{
-    Admin, ClusterNodes, DrainProgress, Leaderless, LostKeeper, MemberDescriptions, NodeReport, PreparedDescent,
-    UpgradeStatus,
+    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostKeeper, MemberDescriptions, NodeChoice,
+    NodeReport, PreparedDescent, UpgradeStatus,
 };
 pub use bucket::Buckets;
 pub use client::Client;

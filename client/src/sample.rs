@@ -93,6 +93,8 @@ pub fn no_report(name: &str) -> NodeReport {
 
 pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
+        host: Default::default(),
+
         address: address(node),
         leads,
         term: 1,
@@ -107,6 +109,8 @@ pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> Metadata
 /// Returns a storage node that has not sent a heartbeat to the leader yet.
 pub fn storage_node(node: u64) -> StorageNodeInfo {
     StorageNodeInfo {
+        disk: Default::default(),
+
         location: Default::default(),
         address: address(node),
         incarnation: Incarnation(4),
@@ -125,6 +129,8 @@ pub fn storage_node(node: u64) -> StorageNodeInfo {
 pub fn summary() -> ClusterSummary {
     let at = |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
     let silent = MetadataNodeInfo {
+        host: Default::default(),
+
         address: at(3, 7003),
         leads: false,
         term: 3,
@@ -142,6 +148,8 @@ pub fn summary() -> ClusterSummary {
         cause: HealthCause::Silence { silent_ms: 30_100 },
     };
     let dead = UnhealthyNode {
+        is_explained: Default::default(),
+
         unreachable: None,
         mode: NodeMode::Active,
         address: at(2, 7102),
@@ -152,6 +160,8 @@ pub fn summary() -> ClusterSummary {
         slow: false,
     };
     let full = UnhealthyNode {
+        is_explained: Default::default(),
+
         unreachable: None,
         mode: NodeMode::Active,
         address: at(4, 7104),
@@ -162,6 +172,10 @@ pub fn summary() -> ClusterSummary {
         slow: true,
     };
     ClusterSummary {
+        disks: Default::default(),
+        excused_members: Default::default(),
+        gateways: Default::default(),
+
         level: Default::default(),
         domains: Default::default(),
         cluster: ClusterId(1),

@@ -9,6 +9,7 @@
 use crate::id::NodeId;
 use crate::limit::LIMITING_NODES_MAX;
 use crate::location::{DomainKind, Domains};
+use crate::unit::ByteCount;
 use crate::wire::metadata::StorageLoad;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,6 +111,20 @@ impl Layout {
         };
         nodes.chunk_by(|a, b| kind.of(a.domains) == kind.of(b.domains)).map(in_domain).fold(0, u64::saturating_add)
     }
+}
+
+/// Returns how much room the other `nodes` lack for the chunks of the `leaving` ones, if they do. Chunks that fit only with several
+/// copies in one failure domain do not fit.
+#[must_use]
+pub fn lacking_room(mut nodes: Vec<NodeSpace>, leaving: &[NodeId], replication: u8) -> Option<ByteCount> {
+    let moving: u64 = nodes.iter().filter(|it| leaving.contains(&it.node)).map(|it| it.load.chunk_bytes).sum();
+    let stored: u64 = nodes.iter().map(|it| it.load.chunk_bytes).sum();
+    nodes.retain(|it| !leaving.contains(&it.node));
+    divide_shared(&mut nodes);
+    let free: u64 = nodes.iter().map(|it| it.load.available_bytes).sum();
+    let spread = usable(&nodes, replication).total_bytes.saturating_mul(replication.into());
+    let lacking = moving.saturating_sub(free).max(stored.saturating_sub(spread)).min(moving);
+    (lacking > 0).then_some(ByteCount(lacking))
 }
 
 #[cfg(test)]

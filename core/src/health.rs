@@ -10,6 +10,7 @@
 
 mod cause;
 mod finding;
+mod host;
 mod kind;
 mod majority;
 
@@ -21,6 +22,7 @@ pub use finding::{
     EXPIRY_WARNING, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems, certificate_problems, disk_problems,
     is_backup_recent, joining_problems, limit_problems, member_problems, write_problems,
 };
+pub use host::{HostOutage, HostProblems, ObservedHosts};
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 pub use majority::{Majority, member_host};
 
@@ -133,6 +135,12 @@ pub enum Problem {
     RevocationsAwaited(Vec<NodeId>),
     /// This many keys have been refused since a recovery, and wait for an administrator.
     KeysWaiting(u64),
+    /// Nothing on a host responds. Its nodes have no problems of their own.
+    HostDown(HostOutage),
+    /// The service of a machine has found that the disk of this storage node has failed.
+    DiskFailed(NodeId),
+    /// These gateways do not run.
+    GatewaysDown(Vec<NodeId>),
 }
 
 impl Problem {
@@ -167,6 +175,9 @@ impl Problem {
             Problem::KeysUnknown(_) => ProblemKind::KeysUnknown,
             Problem::RevocationsAwaited(_) => ProblemKind::RevocationsAwaited,
             Problem::KeysWaiting(_) => ProblemKind::KeysWaiting,
+            Problem::HostDown(_) => ProblemKind::HostDown,
+            Problem::DiskFailed(_) => ProblemKind::DiskFailed,
+            Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -190,6 +201,23 @@ impl Problem {
             Problem::StorageNodesSlow(_) => ProblemKind::StorageNodesSlow,
             Problem::StorageDiskErrors(_) => ProblemKind::StorageDiskErrors,
             Problem::UpgradeNotFinalized(_) => ProblemKind::UpgradeNotFinalized,
+        }
+    }
+
+    /// Returns the storage nodes that the problem names.
+    #[must_use]
+    pub fn storage_nodes(&self) -> &[NodeId] {
+        match self {
+            Problem::DiskFailed(node) => std::slice::from_ref(node),
+            Problem::StorageDisksHang(nodes)
+            | Problem::NoRoomForBackup(nodes)
+            | Problem::KeysUnknown(nodes)
+            | Problem::StorageDisksFull(nodes)
+            | Problem::StorageNodesDraining(nodes)
+            | Problem::StorageNodesSlow(nodes)
+            | Problem::StorageDiskErrors(nodes)
+            | Problem::RevocationsAwaited(nodes) => nodes,
+            _ => &[],
         }
     }
 
@@ -225,6 +253,8 @@ impl Problem {
             | Problem::KeysUnknown(_) => Some(self),
             Problem::ChunksOnOneHost(chunks) => Some(Problem::ChunksUnderReplicated(chunks)),
             Problem::StorageDisksFull(nodes) => Some(Problem::StorageNodesDegraded(nodes.len() as u64)),
+            Problem::HostDown(outage) => Some(Problem::StorageNodesDegraded(outage.disks)),
+            Problem::DiskFailed(_) => Some(Problem::StorageNodesDegraded(1)),
             Problem::RevocationsAwaited(_) => Some(Problem::UploadsRefused(Refusal::Unavailable)),
             Problem::MajorityOnOneHost(_)
             | Problem::KeysWaiting(_)
@@ -237,6 +267,7 @@ impl Problem {
             | Problem::SessionsNearlyFull(_)
             | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
             Problem::NoLeader
+            | Problem::GatewaysDown(_)
             | Problem::Unreachable
             | Problem::CertificateExpires(..)
             | Problem::AuthorityExpires(_)
@@ -280,6 +311,9 @@ impl ClusterSummary {
                 .into_iter()
                 .partition(|problem| problem.clone().for_first_level().as_ref() == Some(problem));
             self.problems = known;
+            for (reason, chunks) in std::mem::take(&mut self.repair.held_back) {
+                *self.repair.held_back.entry(reason.limited_to(level)).or_default() += chunks;
+            }
             for similar in newer.into_iter().filter_map(Problem::for_first_level) {
                 if !self.has(similar.kind()) {
                     self.problems.push(similar);

@@ -16,6 +16,7 @@ pub mod disk_errors;
 pub mod encoding;
 pub mod format;
 pub mod health;
+pub mod host;
 pub mod id;
 pub mod leader;
 pub mod lease;

@@ -7,8 +7,11 @@
 //! Excluded: clocks, and decisions about copies. The copies of a dead node stay recorded, and readers skip them. Times
 //! are durations since any fixed moment.
 
+use crate::host::{DescribedNodes, DiskPresence, HostAbsences};
+use crate::id::NodeName;
 use crate::id::{Incarnation, NodeId};
 use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS, PROBED_NODES};
+use crate::location::DomainKind;
 use crate::location::Domains;
 use crate::model::Health;
 use crate::placement::PlacementCandidate;
@@ -34,6 +37,7 @@ pub struct HealthTracker {
     /// Since when the first node cannot be reached by the second one.
     unreached: BTreeMap<(NodeId, NodeId), Duration>,
     history: BTreeMap<NodeId, VecDeque<HealthChange>>,
+    absences: HostAbsences,
 }
 
 /// The last heartbeat or registration of a storage node.
@@ -62,6 +66,8 @@ pub struct NodeStatus {
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
+    /// For how much longer repair waits for the node, because its host seems to reboot.
+    pub awaited_for: Option<Duration>,
 }
 
 /// The reports about a storage node that others cannot reach. It is chosen last for new chunks.
@@ -134,6 +140,7 @@ impl HealthTracker {
             slow_peers: PeerReports::default(),
             unreached: BTreeMap::new(),
             history: BTreeMap::new(),
+            absences: HostAbsences::default(),
         }
     }
 
@@ -271,6 +278,34 @@ impl HealthTracker {
         changes
     }
 
+    /// Decides which of the `registered` nodes are expected back. Call this about once per second.
+    pub fn update_absences(
+        &mut self,
+        registered: impl Iterator<Item = (NodeId, Domains)>,
+        described: &DescribedNodes,
+        now: Duration,
+    ) {
+        let presence = |(node, domains)| {
+            let described = described.0.get(&NodeName::storage(node));
+            DiskPresence {
+                node,
+                host: DomainKind::Host.of(domains),
+                health: self.health(node, now),
+                has_failed: described.and_then(|it| it.node.disk.as_ref()).is_some_and(|disk| disk.fault.is_some()),
+                is_stopping: described.is_some_and(|it| it.is_stopping),
+            }
+        };
+        let (disks, delay) =
+            (registered.map(presence).collect(), Duration::from_millis(self.settings.host_repair_delay_ms));
+        self.absences.update(disks, delay, now);
+    }
+
+    /// Returns for how much longer repair waits for a silent node, because its host seems to reboot.
+    #[must_use]
+    pub fn awaited_for(&self, node: NodeId) -> Option<Duration> {
+        self.absences.awaited_for(node)
+    }
+
     /// Returns the load that a node reported in its last heartbeat, or `None` if this leader has received no heartbeat
     /// from it.
     #[must_use]
@@ -289,6 +324,7 @@ impl HealthTracker {
             slow_for: self.slow_peers.about(node, now),
             slow: self.is_slow(node, now),
             unreachable: self.unreachable(node, now),
+            awaited_for: self.awaited_for(node),
         }
     }
 

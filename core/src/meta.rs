@@ -57,10 +57,12 @@ pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
 pub use cluster::admission::{KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, judge_key};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
-pub use cluster::host::{Enrol, Enrolment, RecordHolder, host_of, nodes_of_host, nodes_without_host};
+pub use cluster::host::{
+    Enrol, Enrolment, RecordHolder, described_nodes, host_description, host_of, nodes_of_host, nodes_without_host,
+};
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{holders, is_replaced, issuers, renewable_holder, signing_issuer};
-pub use cluster::membership::{Initialise, RegisterNode};
+pub use cluster::membership::{Initialise, RegisterNode, excused_members};
 pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret};
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};

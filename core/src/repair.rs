@@ -11,7 +11,8 @@
 //! leader plans nothing until it has received heartbeats for `dead_after_ms`.
 //!
 //! Copies on a draining node are live, but are replaced like lost ones, after those. Copies on a dead node in maintenance are
-//! not replaced while their chunk has a write quorum of live ones.
+//! not replaced while their chunk has a write quorum of live ones. Nor are those on a host that seems to reboot, while their chunk has
+//! live ones on two hosts.
 //!
 //! A chunk whose copies are all on one host gets a further one on another host ([`ChunkFacts::is_confined`]).
 //!
@@ -35,8 +36,9 @@ mod stand_in;
 #[cfg(test)]
 mod tests;
 
+use crate::format::Added;
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
-pub use balancer::{BalanceState, BalanceSummary, Balancer};
+pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
 pub use explanation::{ChunkExplanation, NodeVerdict, explain};
 pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
@@ -84,6 +86,8 @@ pub struct NodeFacts {
     pub takes_chunks: bool,
     /// False if other storage nodes cannot reach the node. It is then chosen last.
     pub is_reachable: bool,
+    /// True if the node is silent, but expected back, because its host seems to reboot.
+    pub is_awaited: bool,
     /// Total size of the chunks on the node in bytes.
     pub chunk_bytes: u64,
     /// The failure domains of the node.
@@ -201,6 +205,14 @@ impl CopyFacts {
         self.counts && nodes.get(&self.node).is_some_and(is_away)
     }
 
+    /// Returns true if the node of the copy is dead, but is expected back after the reboot of its host.
+    #[must_use]
+    pub fn is_awaited(&self, nodes: &KnownNodes) -> bool {
+        let is_awaited =
+            |node: &NodeFacts| node.is_awaited && (node.health, node.mode) == (Health::Dead, NodeMode::Active);
+        self.counts && nodes.get(&self.node).is_some_and(is_awaited)
+    }
+
     /// Returns true if the node of the copy is not dead and still has the data directory with the copy.
     #[must_use]
     pub fn is_live(&self, nodes: &KnownNodes) -> bool {
@@ -296,4 +308,6 @@ pub struct RepairSummary {
     pub held_back: BTreeMap<WaitReason, u64>,
     /// The progress of rebalancing.
     pub balance: BalanceSummary,
+    /// What rebalancing still has to do; absent unless it moves copies to emptier nodes.
+    pub balance_left: Added<2, Option<BalanceLeft>>,
 }

@@ -42,7 +42,7 @@ pub struct ClusterSettings {
     /// How much repair a storage node does while clients use it: the time of its copies, in percent of their time and the pauses
     /// after them. Chunks with a single copy are copied without pauses.
     pub repair_share: u64,
-    /// MiB per second that the whole cluster moves to balance nodes and failure domains; 0 moves nothing.
+    /// MiB per second that each disk sends or receives to balance nodes and failure domains; 0 moves nothing.
     pub rebalance_mib_per_s: u64,
     /// Two storage nodes count as balanced if fewer MiB than this would have to move.
     pub rebalance_min_mib: u64,
@@ -53,6 +53,8 @@ pub struct ClusterSettings {
     pub write_domains_max: u64,
     /// Silence after which the session of a mount ends with its locks, in milliseconds.
     pub session_lease_ms: u64,
+    /// How long repair waits for a host that seems to reboot, in milliseconds. See [`HostAbsences`](crate::host::HostAbsences).
+    pub host_repair_delay_ms: u64,
     /// The setting of [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL), which only tests have.
     pub trial_note_max: u64,
 }
@@ -115,6 +117,7 @@ impl Default for ClusterSettings {
             drain_after_errors: 100,
             write_domains_max: REPLICATION_MAX.into(),
             session_lease_ms: 25_000,
+            host_repair_delay_ms: 10 * 60 * 1000,
             trial_note_max: 1_000,
         }
     }

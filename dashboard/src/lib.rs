@@ -9,6 +9,7 @@
 
 mod access;
 mod chunk_map;
+mod growth;
 mod history;
 mod lookup;
 mod page;

@@ -8,6 +8,7 @@ mod element;
 mod events;
 mod file;
 mod files;
+mod hosts;
 mod node;
 mod nodes;
 pub mod notice;

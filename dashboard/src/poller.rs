@@ -57,6 +57,7 @@ impl Poller {
 async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapshot {
     let admin = client.admin();
     let mut events = last.map(|last| last.events.clone()).unwrap_or_default();
+    let mut growth = last.map(|last| last.growth.clone()).unwrap_or_default();
     let mut traffic = last.map_or_else(TrafficHistory::default, |last| last.traffic.clone());
     let last_report = last.and_then(|last| last.report.clone());
     let (summary, nodes) = match tokio::try_join!(admin.status(), admin.nodes()) {
@@ -71,6 +72,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
                 members: Vec::new(),
                 events: Arc::default(),
                 traffic: TrafficHistory::default(),
+                growth,
             };
         }
         Err(error) => {
@@ -87,11 +89,13 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
                 members,
                 events,
                 traffic,
+                growth,
             };
         }
     };
     let at = world.wall_clock.now();
     traffic.record(at, Some(summary.traffic));
+    growth.record(at, summary.file_bytes.saturating_add(summary.restorable_bytes));
     // After a recovery, events can have the numbers of others that it has lost.
     if last_report.is_some_and(|last| last.summary.history != summary.history) {
         events = Arc::default();
@@ -114,7 +118,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let certificates = nodes.certificates(&described);
     let diagnosis = Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
-    Snapshot { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic }
+    Snapshot { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic, growth }
 }
 
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {

@@ -26,6 +26,7 @@ pub struct Snapshot {
     /// The events with their numbers, oldest first.
     pub events: Arc<VecDeque<(u64, Event)>>,
     pub traffic: TrafficHistory,
+    pub growth: crate::growth::Growth,
 }
 
 /// What a leader has reported.

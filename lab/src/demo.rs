@@ -16,7 +16,6 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
-use dfs_machine::Notes;
 use dfs_machine::Program;
 use dfs_transfer::{PartFile, download_file};
 use dfs_transport::world::World;

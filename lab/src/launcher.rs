@@ -27,10 +27,9 @@ pub use port::PortReservations;
 pub use shape::{RequestedShape, Shape};
 use std::net::SocketAddr;
 
-use crate::certificate::CertificateDirectory;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientSettings, local_file};
-use dfs_core::id::{NodeId, NodeName};
+use dfs_client::{Client, ClientSettings};
+use dfs_core::id::NodeName;
 use dfs_transport::world::World;
 use lock::DirectoryLock;
 use missing::MissingNodes;
@@ -41,7 +40,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Maximum time for a cluster or node to become ready after its start.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);

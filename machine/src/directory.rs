@@ -1,7 +1,7 @@
 //! The directory of a machine, usually `/var/lib/dfs`.
 //!
-//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, a `.mount` with the
-//! mount point of each disk, and the data of a metadata node. A command writes
+//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, a `.mount` and a `.device`
+//! with the mount point and the devices of each disk, and the data of a metadata node. A command writes
 //! `machine.toml` last, so the other files of an interrupted one have no effect.
 
 use super::file::{HEADING, MachineFile, MachineNode};
@@ -221,7 +221,7 @@ impl MachineDirectory {
     /// Removes the key, the certificate and all other files with this name.
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
         // The lock is last: it keeps a node from starting while it has a key.
-        ["key", "pem", crate::mount_point::EXTENSION, "lock"]
+        ["key", "pem", crate::mount_point::EXTENSION, crate::device::EXTENSION, "lock"]
             .iter()
             .try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
     }

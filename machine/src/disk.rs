@@ -28,6 +28,16 @@ impl From<OsString> for NamedPath {
 }
 
 impl NamedPath {
+    /// Returns the directory of `HOST:/DIRECTORY`, as the cluster shows a disk. Any other path stays as it is.
+    pub(crate) fn without_host(&self, host: &str) -> NamedPath {
+        let own = self
+            .0
+            .to_str()
+            .and_then(|text| text.strip_prefix(host)?.strip_prefix(':'))
+            .filter(|rest| rest.starts_with('/'));
+        own.map_or_else(|| self.clone(), |directory| NamedPath(directory.into()))
+    }
+
     /// Returns the path as it was given.
     pub fn path(&self) -> &Path {
         &self.0
@@ -121,8 +131,12 @@ impl NewDirectory {
 
     /// Gives a checked directory to the service, and lets the node of the `label` start in it.
     pub fn prepare(&self, label: DiskLabel) -> Result<(), Failure> {
+        self.create().and_then(|()| label.write_new(&*self.system, &self.path))
+    }
+
+    /// Creates the directory if needed, and gives it to the service.
+    pub(crate) fn create(&self) -> Result<(), Failure> {
         let give = || self.system.give(&self.path, self.privileges.owner);
-        self.privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause)))?;
-        label.write_new(&*self.system, &self.path)
+        self.privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause)))
     }
 }

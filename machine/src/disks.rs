@@ -32,7 +32,7 @@ pub struct DiskReport {
     pub directory: Option<PathBuf>,
     /// Its UDP port, or the TCP port of a gateway.
     pub port: u16,
-    /// Its state as in `nodes`, or `not in the cluster`. The cluster does not track gateways.
+    /// Its state as in `nodes`, or `not in the cluster`; absent for a gateway.
     pub state: Option<String>,
     /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of another node, `fails`, `no response` or
     /// `unknown`. `doctor` has the details.
@@ -61,19 +61,16 @@ impl From<OsString> for DiskChoice {
 
 impl DiskChoice {
     /// Finds the node, if possible without touching a disk that may hang.
-    pub(crate) fn find<'f>(
-        &self,
-        directory: &MachineDirectory,
-        file: &'f MachineFile,
-    ) -> Result<&'f MachineNode, Failure> {
+    pub fn find<'f>(&self, directory: &MachineDirectory, file: &'f MachineFile) -> Result<&'f MachineNode, Failure> {
         let nodes = || file.nodes.iter().filter(|node| node.data.is_some());
         let with = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
         let (found, given) = match self {
             DiskChoice::Node(name) => (nodes().find(|node| node.name == *name), name.to_string()),
             DiskChoice::Directory(named) => {
-                let path = named.path();
+                let own = named.without_host(&file.name);
+                let path = own.path();
                 let found = with(std::path::absolute(path).ok()).or_else(|| with(directory.system.resolve(path).ok()));
-                (found, path.display().to_string())
+                (found, named.path().display().to_string())
             }
         };
         found.ok_or_else(|| {
@@ -120,7 +117,7 @@ fn describe(
             DiskCondition::Works { .. } => "ok".to_owned(),
             DiskCondition::Unlabelled => "no data".to_owned(),
             DiskCondition::OfOtherNode(other) => format!("of {other}"),
-            DiskCondition::Fails(_) => "fails".to_owned(),
+            DiskCondition::Fails(_) | DiskCondition::Refuses(_) => "fails".to_owned(),
             DiskCondition::Silent => "no response".to_owned(),
             DiskCondition::Unknown(_) => "unknown".to_owned(),
         }),

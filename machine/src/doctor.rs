@@ -36,7 +36,7 @@ pub enum CheckResult {
 /// The result of one check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Finding {
-    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `disk`, `certificate`, `cluster`, `nodes`, `ports out`,
+    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `address`, `disk`, `certificate`, `cluster`, `nodes`, `ports out`,
     /// `ports in`, `mtu` or `clock`.
     pub check: &'static str,
     /// How bad it is.

@@ -66,14 +66,7 @@ impl HostOptions {
         peer: Option<SocketAddr>,
     ) -> Result<MachineFile, Failure> {
         let address = match self.address {
-            Some(address) if address.is_unspecified() || address.is_multicast() => {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("others cannot reach this machine at {address}"),
-                )
-                .hint("give --address an address of its own"));
-            }
-            Some(address) => address,
+            Some(address) => network::check_address(address).map(|()| address)?,
             None => network::own_address(peer).await?,
         };
         let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
@@ -225,6 +218,15 @@ impl<'d> Enrolment<'d> {
             return Ok(());
         }
         let (ports, address) = (network::port_list(closed), self.file.address);
+        if let Some(source) = network::other_source(&self.file).await {
+            let fix = if self.file.id == 0 {
+                format!("give --address {source}")
+            } else {
+                format!("run `dfs-cli set-address {source}`")
+            };
+            let message = format!("the cluster cannot reach {address}; this machine reaches it from {source}");
+            return Err(Failure::new(FailureKind::Unavailable, message).hint(fix));
+        }
         Err(Failure::new(FailureKind::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
             .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
     }

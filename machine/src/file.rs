@@ -64,7 +64,7 @@ pub struct MachineNode {
     /// The data directory; absent for a gateway. A relative path starts at the machine's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<PathBuf>,
-    /// How often its disk was replaced. A change makes the service restart the node at once.
+    /// How often its disk was replaced, or an address has changed. A change makes the service restart the node at once.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub replacements: u32,
     /// The directory of a node of a local cluster, from the machine's directory. See [`crate::local`].

@@ -244,6 +244,11 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
         return Err(error.into());
     };
     let addresses = invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let doubts = invitation.addresses.iter().map(|address| match address {
+        HostAddress::Ip(peer) => crate::network::doubt_about(peer.ip()),
+        HostAddress::Name { .. } => None,
+    });
+    let doubt = doubts.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
     let (kind, message, hint) = match reason {
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
             (FailureKind::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
@@ -264,6 +269,11 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
             FailureKind::Refused,
             "this build is too old or too new for the cluster".to_owned(),
             "install the release that `dfs-cli nodes` shows there",
+        ),
+        UnreachableReason::Silent if let Some(doubt) = doubt => (
+            FailureKind::Unavailable,
+            format!("no response from {addresses}; {doubt}"),
+            "if that machine has announced a wrong address, run `dfs-cli set-address` there, and invite again; otherwise check its service and its firewall",
         ),
         UnreachableReason::Silent => (
             FailureKind::Unavailable,

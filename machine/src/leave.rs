@@ -24,6 +24,15 @@ pub struct LeftData {
     pub removal: Option<Removal>,
 }
 
+/// Returns the gateways of this machine, unless the cluster is known to have a running one elsewhere.
+pub async fn last_gateways(world: &World, directory: &MachineDirectory, file: &MachineFile) -> Vec<NodeName> {
+    let own: Vec<_> = file.nodes_of(Role::Gateway).map(|node| node.name).collect();
+    let Some(client) = directory.client(world, file).ok().filter(|_| !own.is_empty()) else { return own };
+    let known = client.admin().nodes().await.map(|nodes| nodes.gateways).unwrap_or_default();
+    client.close().await;
+    if known.iter().any(|other| other.host != file.name && other.is_running == Some(true)) { Vec::new() } else { own }
+}
+
 /// Moves all data off the machine, removes it from the cluster, and deletes its settings and keys. With `force`, does only the last.
 pub async fn leave(
     world: &World,

@@ -5,7 +5,9 @@
 //!
 //! Deliberately absent: arguments, output and exit codes. Remarks for the user go to the [`Notes`] of the caller.
 
+pub mod address;
 pub mod client_file;
+mod device;
 pub mod directory;
 pub mod disk;
 pub mod disks;
@@ -26,6 +28,7 @@ pub mod node;
 mod original;
 pub mod privileges;
 pub mod probe;
+pub mod recovery;
 pub mod recovery_key;
 pub mod replace;
 mod retirement;

@@ -5,6 +5,7 @@ use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::Role;
 use dfs_core::limit::JOINED_NODES_MAX;
+use dfs_transport::address::HostAddress;
 use dfs_transport::world::{TestSocket, World};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -31,13 +32,59 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
     {
         return Ok(local.ip());
     }
-    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let addresses = interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
-    match addresses.filter(|address| !address.is_loopback()).collect::<Vec<_>>()[..] {
+    match interfaces().iter().map(|(address, _)| *address).collect::<Vec<_>>()[..] {
         [only] => Ok(only.into()),
         _ => Err(Failure::new(FailureKind::Usage, "cannot tell at which address others reach this machine")
             .hint("name it with --address")),
     }
+}
+
+/// Returns the IPv4 addresses of this machine apart from loopback, each with its mask.
+fn interfaces() -> Vec<(Ipv4Addr, Ipv4Addr)> {
+    let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let found = all.filter_map(|it| Some((it.address?.as_sockaddr_in()?.ip(), it.netmask?.as_sockaddr_in()?.ip())));
+    found.filter(|(address, _)| !address.is_loopback()).collect()
+}
+
+/// Lists the addresses of this machine for a message, such as `10.0.0.4/24 and 172.17.0.1/16`.
+pub fn own_addresses() -> String {
+    let all: Vec<_> =
+        interfaces().iter().map(|(address, mask)| format!("{address}/{}", mask.to_bits().count_ones())).collect();
+    if all.is_empty() { "only loopback".to_owned() } else { all.join(" and ") }
+}
+
+/// Returns true if this machine has several addresses, so that it may have chosen the wrong one.
+pub fn has_choice() -> bool {
+    interfaces().len() > 1
+}
+
+/// Says why this machine may never reach another one at `peer`, if that address looks wrong from here.
+pub fn doubt_about(peer: IpAddr) -> Option<String> {
+    let (IpAddr::V4(peer), own) = (peer, interfaces()) else { return None };
+    if peer.is_loopback() || own.iter().any(|(address, _)| *address == peer) {
+        return Some(format!("{peer} is an address of this machine itself"));
+    }
+    let is_near = own.iter().any(|(address, mask)| *address & *mask == peer & *mask);
+    (!is_near).then(|| format!("{peer} is in no network of this machine, which has {}", own_addresses()))
+}
+
+/// Fails if other machines could not use an address.
+pub fn check_address(address: IpAddr) -> Result<(), Failure> {
+    if address.is_unspecified() || address.is_multicast() {
+        return Err(Failure::new(FailureKind::Usage, format_args!("others cannot reach this machine at {address}"))
+            .hint("give an address of its own"));
+    }
+    Ok(())
+}
+
+/// Returns the address from which this machine reaches the metadata nodes, if it has announced another of its own. Behind NAT, they differ anyway.
+pub async fn other_source(file: &MachineFile) -> Option<IpAddr> {
+    let elsewhere = |address: &HostAddress| match address {
+        HostAddress::Ip(peer) if peer.ip() != file.address => Some(*peer),
+        _ => None,
+    };
+    let peer = file.metadata.iter().find_map(elsewhere).filter(|_| file.listen == file.address)?;
+    own_address(Some(peer)).await.ok().filter(|source| *source != file.address)
 }
 
 /// Returns the address to bind to. Behind NAT, no interface has the one that others use.

@@ -15,7 +15,7 @@ pub fn check(file: &MachineFile, node: &MachineNode, known: &ClusterNodes) -> Re
         Some((_, other)) => {
             let message = format!("the cluster knows {name} at {}, and not at {own}", other.address);
             Err(Failure::new(FailureKind::Refused, message).hint(
-                "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has changed, restart the service",
+                "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has changed, start the service",
             ))
         }
     }

@@ -1,4 +1,4 @@
-//! Tests a disk in a child process, for `doctor` and `disks list`.
+//! Tests a disk in a child process, for the service, `doctor` and `disks list`.
 //!
 //! A process cannot end while one of its threads hangs on a disk. So the command leaves that to a child, which has none of its streams.
 
@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Stdio;
@@ -39,8 +40,10 @@ pub enum DiskCondition {
     Unlabelled,
     /// It has the label of the node with this name.
     OfOtherNode(String),
-    /// It has returned this error.
+    /// It has returned this error, and is probably broken.
     Fails(String),
+    /// It has returned this error because it is full, or the user lacks a right.
+    Refuses(String),
     /// It has not responded in time.
     Silent,
     /// The child process has failed, for this reason.
@@ -72,7 +75,12 @@ pub async fn test(directory: &Path, expected: Option<DiskLabel>, time: Duration)
 pub fn respond(request: &str) -> DiskCondition {
     match serde_json::from_str(request) {
         Ok(ProbeRequest { directory, expected }) => {
-            examine(Path::new(&directory), expected).unwrap_or_else(|cause| DiskCondition::Fails(plain(&cause)))
+            examine(Path::new(&directory), expected).unwrap_or_else(|cause| match cause.kind() {
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied => {
+                    DiskCondition::Refuses(plain(&cause))
+                }
+                _ => DiskCondition::Fails(plain(&cause)),
+            })
         }
         Err(error) => DiskCondition::Unknown(error.to_string()),
     }

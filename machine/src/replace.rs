@@ -86,7 +86,8 @@ impl Replacement {
     ) -> Result<(NewDirectory, Vec<String>), Failure> {
         let present = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
-            (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory),
+            (Some(named), _) => NewDirectory::named(named, directory),
+            (None, DiskChoice::Directory(named)) => NewDirectory::named(&named.without_host(&file.name), directory),
             (None, DiskChoice::Node(_)) => NewDirectory::of_service(&present, directory),
         }?;
         self.check_content(&*directory.system, &disk, file, file.label_of(node))?;

@@ -5,6 +5,7 @@
 
 mod child;
 mod notifier;
+mod reporter;
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
@@ -17,11 +18,10 @@ use dfs_core::id::Role;
 use dfs_core::wire::NodeAddress;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
 use dfs_transport::world::World;
-use futures_util::future::OptionFuture;
 use notifier::Notifier;
+use reporter::Reporter;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tokio::time::{Instant, sleep};
 
 /// How often the service looks at its children and at `machine.toml`.
@@ -57,11 +57,13 @@ pub async fn serve(
     let _lock =
         lock.ok_or_else(|| Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already"))?;
     let mut notifier = Notifier::from_environment();
+    let mut reporter = Reporter::new(directory, file.clone());
     // The local clusters of 0.1.0 have no hosts.
-    let client = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
+    let mut link = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
     let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
     children.follow(&file.nodes);
+    let down = watch::Sender::new(children.down());
     notifier.send("READY=1");
     let supervise = async {
         loop {
@@ -86,17 +88,43 @@ pub async fn serve(
                 }
             }
             notifier.report(&children.status());
+            down.send_if_modified(|old| std::mem::replace(old, children.down()) != *old);
             if children.are_idle() {
                 return Ok(());
             }
         }
     };
-    let mut outcome = Ok(());
-    tokio::select! {
+    // A command that changes the nodes may also have changed the addresses of the cluster, or the keys.
+    let talk = async {
+        let mut changes = present.subscribe();
+        while let Some(client) = &mut link {
+            let known = changes.borrow_and_update().clone();
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = follow_members(world, directory, &known, client) => {}
+                () = reporter.run(client, down.subscribe()) => {}
+            }
+            let file = changes.borrow().clone();
+            match directory.client(world, &file) {
+                Ok(new) => std::mem::replace(client, new).close().await,
+                Err(failure) => tracing::warn!("{}", failure.message),
+            }
+            reporter = Reporter::new(directory, file);
+        }
+        std::future::pending().await
+    };
+    let outcome = tokio::select! {
         biased;
-        ended = supervise => outcome = ended,
-        Some(()) = OptionFuture::from(client.as_ref().map(|client| follow_members(world, directory, present.subscribe(), client))) => {}
-        () = signal() => tracing::info!("shutting down"),
+        () = signal() => None,
+        ended = supervise => Some(ended),
+        never = talk => never,
+    };
+    if outcome.is_none() {
+        tracing::info!("shutting down");
+        if let Some(client) = &link {
+            reporter.announce_shutdown(client).await;
+        }
     }
     notifier.send("STOPPING=1");
     while !children.are_stopped() {
@@ -109,7 +137,7 @@ pub async fn serve(
             () = signal() => break,
         }
     }
-    outcome
+    outcome.unwrap_or(Ok(()))
 }
 
 /// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when
@@ -133,16 +161,11 @@ pub(crate) async fn wait_for_stop(
 }
 
 /// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own ones members. Never returns.
-async fn follow_members(
-    world: &World,
-    directory: &MachineDirectory,
-    mut file: watch::Receiver<MachineFile>,
-    client: &Client,
-) {
+async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
     let mut failures = 0;
     loop {
-        let (known, mut pause) = (file.borrow_and_update().clone(), MEMBERS_INTERVAL);
-        match update_members(directory, &known, client).await {
+        let mut pause = MEMBERS_INTERVAL;
+        match update_members(directory, known, client).await {
             Ok(()) => failures = 0,
             Err(failure) => {
                 failures += 1;
@@ -153,9 +176,7 @@ async fn follow_members(
                 }
             }
         }
-        if timeout(pause, file.changed()).await.is_ok() {
-            failures = 0;
-        }
+        sleep(pause).await;
     }
 }
 

@@ -5,7 +5,11 @@
 
 mod linux;
 
+use crate::label::DiskLabel;
+use crate::probe::DiskCondition;
+use futures_util::future::BoxFuture;
 pub use linux::Linux;
+use std::time::Duration;
 
 use crate::file::MachineNode;
 use crate::privileges::{Owner, Privileges};
@@ -78,6 +82,9 @@ pub trait System: Debug + Send + Sync + 'static {
 
     /// Creates a directory if needed, and lets only `owner` enter it.
     fn give(&self, directory: &Path, owner: Owner) -> io::Result<()>;
+
+    /// Tests the disk with this directory, which should have the `label`, for at most `time`. Does not block, even if the disk hangs.
+    fn probe(&self, directory: PathBuf, label: DiskLabel, time: Duration) -> BoxFuture<'static, DiskCondition>;
 
     /// Starts the process of a node of the machine with this directory. It ends with the calling process.
     fn start(&self, machine: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>>;

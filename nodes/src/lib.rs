@@ -27,4 +27,4 @@ pub use environment::{Environment, EnvironmentError, Machine};
 pub use gateway::{GatewayError, GatewayNode};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;
-pub use recovery::{check_backup, find_backup, recover};
+pub use recovery::{check_backup, find_backup, last_member, recover};

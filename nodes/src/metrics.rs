@@ -6,14 +6,17 @@
 
 mod quota;
 mod snapshot;
+pub mod targets;
 
 use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_actors::storage::heartbeat::HeartbeatMeter;
 use dfs_actors::storage::storage_node::StorageNode;
+use dfs_core::health::Problem;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::RepairSummary;
 use dfs_core::traffic::Traffic;
+use dfs_core::wire::metadata::ClusterSummary;
 use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::RaftHandle;
@@ -206,11 +209,7 @@ async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
     metrics.optional(Gauge, "dfs_metadata_backup_age_seconds", help, age);
     let states = [("alive", alive), ("suspect", suspect), ("dead", dead), ("unknown", unknown)];
     metrics.labelled(Gauge, "dfs_storage_nodes", "Registered storage nodes.", "state", states);
-    let missed =
-        cluster.storage_troubled.iter().filter(|node| (node.health, node.mode) == (Health::Dead, NodeMode::Active));
-    let missed: Vec<String> = missed.map(|node| NodeName::storage(node.address.node).to_string()).collect();
-    let help = "1 for each storage node that is dead, unless it is draining or in maintenance.";
-    metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", missed.iter().map(|node| (node.as_str(), true)));
+    hosts(metrics, &cluster);
     let unreachable = cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
     metrics.gauge(
         "dfs_storage_nodes_unreachable",
@@ -244,6 +243,49 @@ async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
         family.add(&[("kind", kind), ("level", level)], true);
     }
     repair(metrics, &cluster.repair);
+}
+
+/// Adds the hosts, disks and nodes that are down. Each cause is in one metric, and nothing that is in maintenance.
+fn hosts(metrics: &mut MetricsSnapshot, cluster: &ClusterSummary) {
+    let (mut down, mut failed) = (Vec::new(), Vec::new());
+    for problem in &cluster.problems {
+        match problem {
+            Problem::HostDown(outage) => down.push((outage.host.clone(), true)),
+            Problem::DiskFailed(node) => failed.push((cluster.label(*node), true)),
+            _ => {}
+        }
+    }
+    metrics.labelled(Gauge, "dfs_host_down", "1 for each host of which nothing responds.", "host", down);
+    metrics.labelled(
+        Gauge,
+        "dfs_disk_failed",
+        "1 for each disk that the service of its host has found failed.",
+        "disk",
+        failed,
+    );
+    let dead = cluster.degraded_storage().filter(|node| node.health == Health::Dead);
+    let dead = dead.map(|node| (cluster.label(node.address.node), true));
+    let help = "1 for each other storage node that is dead, unless it is draining or in maintenance.";
+    metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", dead);
+    let members = cluster.degraded_members().map(|member| member.address.node);
+    let members = members.filter(|node| !cluster.excused_members.contains(node));
+    let help = "1 for each metadata node that does not count, unless its host is down or in maintenance.";
+    metrics.labelled(
+        Gauge,
+        "dfs_metadata_node_degraded",
+        help,
+        "node",
+        members.map(|node| (NodeName::metadata(node).to_string(), true)),
+    );
+    let gateways = [("running", true), ("down", false)]
+        .map(|(word, runs)| (word, cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(runs)).count()));
+    metrics.labelled(Gauge, "dfs_gateways", "S3 gateways of machines.", "state", gateways);
+    let has_maintenance = cluster.storage_troubled.iter().any(|node| matches!(node.mode, NodeMode::Maintenance { .. }));
+    metrics.gauge(
+        "dfs_maintenance",
+        "1 while a node is in maintenance.",
+        has_maintenance || !cluster.excused_members.is_empty(),
+    );
 }
 
 /// Adds how many chunk copies are missing and how many are being made. A new leader leaves these values out until the

@@ -228,6 +228,7 @@ impl Opening<'_> {
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
             full_quotas: Default::default(),
+            contacts: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))
     }

@@ -87,3 +87,11 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
 pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
     backup::verify(open_to_read(path)?, levels).map(drop)
 }
+
+/// Returns the highest number of a metadata node in a backup.
+///
+/// # Errors
+/// The same as for [`check_backup`].
+pub fn last_member(backup: std::sync::Arc<dyn crate::DiskFile>, levels: LevelRange) -> io::Result<u64> {
+    backup::verify(backup, levels).map(|content| content.last_member())
+}

@@ -153,10 +153,14 @@ fn renewal(parts: &NodeParts) -> Option<Child> {
 fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     let (scope, parts) = (parts.world.scope.clone(), parts.clone());
     let listener = parts.machine.as_ref()?.metrics.clone()?;
+    let targets = match &parts.role {
+        RoleParts::Metadata(namespace) => Some(crate::metrics::targets::of(namespace.clone())),
+        RoleParts::Storage(..) => None,
+    };
     let render: RenderMetrics = Arc::new(move || {
         let parts = parts.clone();
         Box::pin(async move { parts.metrics().await })
     });
-    let arguments = MetricsArguments { scope, listener, render };
+    let arguments = MetricsArguments { scope, listener, render, targets };
     Some(Child::new("MetricsActor", &MetricsSeat::new(), move || (MetricsActor, arguments.clone())))
 }

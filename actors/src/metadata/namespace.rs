@@ -18,6 +18,7 @@ mod backup;
 mod commit;
 mod dispatch;
 mod forward;
+mod host;
 mod joining;
 mod keeper;
 mod location;
@@ -116,6 +117,8 @@ pub struct NamespaceServer {
     pub ids: IdPool,
     /// The last count of the quotas that are nearly full.
     pub full_quotas: QuotaCount,
+    /// The last reports of the services of machines.
+    pub contacts: host::HostContacts,
     /// Records decisions for operators.
     pub events: EventLog,
 }

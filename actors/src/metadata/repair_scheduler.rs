@@ -13,6 +13,7 @@
 //!
 //! `dfs_core::repair` decides which copies to make, and its [`Balancer`] which ones to move or delete.
 
+use dfs_core::wire::metadata::NodeMode;
 mod announcer;
 mod round;
 
@@ -419,6 +420,7 @@ impl RepairState {
             unindexed_groups: progress.unindexed_groups,
             held_back: backlog.waits(),
             balance: progress.balancer.summary(),
+            balance_left: progress.balancer.left(now).into(),
             files_below: backlog.files_with(|needs| needs.chunks_below > 0),
             files_unavailable: backlog.files_with(|needs| needs.chunks_unavailable > 0),
             ..RepairSummary::default()
@@ -434,7 +436,14 @@ impl RepairState {
         }
         summary.eta = progress.pace_since.and_then(|(since, bytes)| {
             let made = progress.bytes_made.checked_sub(bytes).filter(|made| *made > 0)?;
-            let seconds = now.saturating_sub(since).as_secs_f64() * bytes_to_copy as f64 / made as f64;
+            // A full backlog has only a part of the work. All chunks of dead and draining nodes need copies.
+            let is_leaving = |node: &&NodeFacts| match node.mode {
+                NodeMode::Active => node.health == Health::Dead && !node.is_awaited,
+                mode => !mode.stays(),
+            };
+            let leaving = seen.nodes.values().filter(is_leaving).filter(|_| summary.more);
+            let left = bytes_to_copy.max(leaving.map(|node| node.chunk_bytes).sum::<u64>().saturating_sub(made));
+            let seconds = now.saturating_sub(since).as_secs_f64() * left as f64 / made as f64;
             Duration::try_from_secs_f64(seconds).ok()
         });
         summary
@@ -443,7 +452,8 @@ impl RepairState {
 
 /// Returns true if the storage nodes have changed in a way that may allow more repairs.
 fn has_changed(before: &Observation, now: &Observation) -> bool {
-    let relevant = |facts: &NodeFacts| (facts.incarnation, facts.health, facts.mode, facts.takes_chunks);
+    let relevant =
+        |facts: &NodeFacts| (facts.incarnation, facts.health, facts.mode, facts.takes_chunks, facts.is_awaited);
     let nodes =
         |seen: &Observation| seen.nodes.iter().map(|(node, facts)| (*node, relevant(facts))).collect::<Vec<_>>();
     before.listened != now.listened || nodes(before) != nodes(now)

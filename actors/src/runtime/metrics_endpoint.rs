@@ -4,7 +4,7 @@
 //! because no other actor needs it. It serves up to `CONNECTIONS_MAX` connections at the same time; more wait in the
 //! kernel. Each connection has one request of up to `HEAD_BYTES_MAX` bytes, and is closed after `SERVE_WITHIN`.
 //!
-//! The endpoint supports only `GET /metrics` of HTTP/1.1 (RFC 9112). It has no TLS and no authentication. By default,
+//! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no TLS and no authentication. By default,
 //! only programs on the same machine can connect.
 
 use crate::runtime::seat::Seat;
@@ -41,6 +41,9 @@ const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// A function that returns the current metrics of the node in the text format of Prometheus.
 pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
+/// A function that returns the targets for Prometheus, or `None` if they are not known now.
+pub type RenderTargets = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
 /// A reference to the [`MetricsActor`] that stays valid when the actor restarts. The actor has no messages.
 pub type MetricsSeat = Seat<()>;
 
@@ -56,6 +59,8 @@ pub struct MetricsArguments {
     pub listener: Arc<TcpListener>,
     /// Creates the page with the current metrics.
     pub render: RenderMetrics,
+    /// Creates the list of all nodes for the HTTP service discovery of Prometheus, as JSON. Only metadata nodes have one.
+    pub targets: Option<RenderTargets>,
 }
 
 impl Actor for MetricsActor {
@@ -79,7 +84,13 @@ impl Actor for MetricsActor {
 
 async fn accept(arguments: MetricsArguments) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let routes = routes(arguments.render);
+    let mut routes = routes(arguments.render);
+    if let Some(targets) = arguments.targets {
+        // After an error, Prometheus keeps the targets that it has.
+        let reply = |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
+        let list = move || async move { reply(targets().await).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
+        routes = routes.route("/targets", get(list));
+    }
     while let Ok(permit) = permits.clone().acquire_owned().await {
         match arguments.listener.accept().await {
             Ok((connection, _)) => {
@@ -161,7 +172,8 @@ mod tests {
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
         let render: RenderMetrics = Arc::new(|| Box::pin(async { String::new() }));
-        let _accepting = scope.clone().spawn(accept(MetricsArguments { scope, listener, render })).owned();
+        let _accepting =
+            scope.clone().spawn(accept(MetricsArguments { targets: None, scope, listener, render })).owned();
         let mut idle = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle.push(tokio::net::TcpStream::connect(address).await.unwrap());

@@ -47,7 +47,7 @@ impl MachineArgs {
 pub struct HostArgs {
     /// Address at which others reach this machine [default: that of its route to the cluster]
     #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    pub address: Option<IpAddr>,
     /// UDP port for a metadata node; each disk gets one of the next [default: 7001]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..65_000))]
     port: Option<u16>,

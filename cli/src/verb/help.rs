@@ -13,7 +13,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Maintain the cluster",
         &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"],
     ),
-    ("Set up a cluster", &["init", "invite", "join", "serve", "disks", "leave", "doctor", "certs", "node"]),
+    (
+        "Set up a cluster",
+        &["init", "invite", "join", "serve", "disks", "set-address", "leave", "doctor", "certs", "node"],
+    ),
     ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
     ("Shell and manual", &["completions", "man"]),
 ];

@@ -7,6 +7,7 @@ pub mod invite;
 pub mod join;
 pub mod leave;
 pub mod serve;
+pub mod set_address;
 
 use crate::view::output::note;
 use dfs_client::failure::Failure;
@@ -40,4 +41,14 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
         note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display()));
     }
     Ok(())
+}
+
+/// Says which state an interrupted `leave` or `disks remove` has left. `nodes` are the arguments of `drain` for its nodes.
+fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
+    if failure.kind != Failure::interrupted().kind {
+        return failure;
+    }
+    failure.hint(format_args!(
+        "a drain that has begun goes on, and no disk can be wiped yet; run this again to finish, or go back with `dfs-cli drain {nodes} --cancel`"
+    ))
 }

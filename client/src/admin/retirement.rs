@@ -2,7 +2,9 @@
 
 use super::{Admin, ClusterNodes};
 use crate::error::{ClientError, Subject};
+use crate::failure::{Failure, FailureKind};
 use crate::joining::Joining;
+use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -74,6 +76,26 @@ impl Admin {
             |nodes: Vec<&StorageNodeInfo>| nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>();
         let quorum = WriteQuorum::new(settings.replication, Topology::of(&domains(all.iter().collect())), &settings);
         check_left(settings.replication, quorum, &domains(others), mode).map_err(ClientError::Refused)
+    }
+
+    /// Checks that the other storage nodes have room for the chunks of those of `nodes` that are not draining yet.
+    ///
+    /// # Errors
+    /// They have not, or the cluster cannot be asked.
+    pub async fn check_room(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+        let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
+        let space = |info: &StorageNodeInfo| {
+            Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
+        };
+        let staying = all.iter().filter(|info| info.mode.stays());
+        let before = staying.filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node));
+        let Some(lacking) = capacity::lacking_room(before.filter_map(space).collect(), nodes, replication) else {
+            return Ok(());
+        };
+        let message = format!("the other disks lack about {lacking} for the data, so nothing was changed");
+        Err(Failure::new(FailureKind::Refused, message).hint(
+            "add a disk with `dfs-cli disks add`, or delete and purge files; `dfs-cli drain` begins without this check",
+        ))
     }
 
     /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.

@@ -1,7 +1,10 @@
 //! The words for each problem: what is wrong, and what to do.
 
 use super::Problem;
+use crate::report::moment::span;
 use crate::report::rfc3339;
+use crate::report::words::{argument, disk_failure};
+use dfs_core::health::HostOutage;
 use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
@@ -77,11 +80,11 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             (format!("{} too few copies", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::StorageDisksHang(nodes) => {
-            let remedy = about_first(nodes, "check the disk, or drain the node", "drain");
-            (format!("the disk of {} does not respond", storage_names(nodes)), remedy)
+            let remedy = about_first(nodes, summary, "check the disk, or drain the node", "drain");
+            (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
         }
         Reported::NoRoomForBackup(nodes) => (
-            format!("a backup of the metadata does not fit on {}, and freeing space needs one", storage_names(nodes)),
+            format!("a backup of the metadata does not fit on {}, and freeing space needs one", storage_names(nodes, summary)),
             advise("make room on these disks"),
         ),
         Reported::MetadataNodesDegraded(nodes) => degraded_members(*nodes, summary),
@@ -95,6 +98,17 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
         Reported::StorageNodesDegraded(_) => degraded_storage(summary),
+        Reported::HostDown(outage) => host_down(outage),
+        Reported::DiskFailed(node) => match summary.disks.get(node) {
+            Some(disk) => (disk_failure(disk), advise(format!("mount a new disk there, or the old one if it works; then, on {}", disk.host))
+                .run(format!("disks replace {}", argument(disk.disk.directory.clone())))),
+            None => (format!("the disk of {} has failed", NodeName::storage(*node)), advise("replace it").run("disks replace --help")),
+        },
+        Reported::GatewaysDown(nodes) => {
+            let down = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
+            let names = list(down.map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host)).collect());
+            (format!("no S3 requests are served by {names}"), advise("start the service on that machine; check it there").run("doctor"))
+        }
         Reported::UploadsRefused(reason) => (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary)),
         Reported::FewHosts(1) => (
             "all storage nodes are on one host: files survive the loss of a disk, but not of the host".to_owned(),
@@ -117,7 +131,7 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("give it a new one").run(ROTATE),
         ),
         Reported::RevocationsAwaited(nodes) => (
-            format!("after the recovery, clients wait for the revocation lists of {}", storage_names(nodes)),
+            format!("after the recovery, clients wait for the revocation lists of {}", storage_names(nodes, summary)),
             advise("start these nodes; if they are lost, name them with --without").run("certs admit"),
         ),
         Reported::KeysWaiting(keys) => (
@@ -127,7 +141,7 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::KeysUnknown(nodes) => (
             format!(
                 "a recovery has lost the record of {}, whose certificates are no longer renewed",
-                storage_names(nodes)
+                storage_names(nodes, summary)
             ),
             advise("use the recovery key on each of these machines").run("certs renew --recovery-key recovery.key"),
         ),
@@ -168,7 +182,7 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("the disk of {} is nearly full", metadata_names(nodes)),
             advise("make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full"),
         ),
-        Reported::StorageDisksFull(nodes) => (format!("the disk of {} is full", storage_names(nodes)), free_space(summary)),
+        Reported::StorageDisksFull(nodes) => (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary)),
         Reported::MetadataNodesBehind(nodes) => (
             format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
             advise("check its disk and its network; see the progress").run("nodes"),
@@ -204,16 +218,16 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
         ),
         Reported::StorageNodesDraining(nodes) => (
-            format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes)),
-            about_first(nodes, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),
+            format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes, summary)),
+            about_first(nodes, summary, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),
         ),
         Reported::StorageNodesSlow(nodes) => (
-            format!("other nodes report {} as slow", storage_names(nodes)),
-            about_first(nodes, "check the disk and the network; see the reports", "nodes"),
+            format!("other nodes report {} as slow", storage_names(nodes, summary)),
+            about_first(nodes, summary, "check the disk and the network; see the reports", "nodes"),
         ),
         Reported::StorageDiskErrors(nodes) => (
-            format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes)),
-            about_first(nodes, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
+            format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes, summary)),
+            about_first(nodes, summary, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
         ),
         Reported::UpgradeNotFinalized(level) => (
             format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
@@ -223,11 +237,23 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
 }
 
 /// Returns advice whose command is `verb` with the first of these storage nodes.
-fn about_first(nodes: &[NodeId], advice: &str, verb: &str) -> Remedy {
+fn about_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &str) -> Remedy {
     match nodes.first() {
-        Some(node) => advise(advice).run(format!("{verb} {}", NodeName::storage(*node))),
+        Some(node) => advise(advice).run(format!("{verb} {}", argument(summary.label(*node)))),
         None => advise(advice),
     }
+}
+
+fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
+    let members = if members.is_empty() { String::new() } else { format!(" and {}", metadata_names(members)) };
+    let repair = repair_in.map_or("repair replaces its copies".to_owned(), |time| {
+        format!("repair waits for it for another {}", span(time))
+    });
+    (
+        format!("the host {host} is down, with {}{members}; {repair}", count(*disks, "disk", "disks")),
+        advise("start it or its service, and stop no other host; if it will not return, see how to remove it")
+            .run("nodes remove --help"),
+    )
 }
 
 fn rough_time(time_ms: u64) -> String {
@@ -305,6 +331,7 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     let advice = match reason {
         None => "wait for repair, and stop no other node".to_owned(),
         Some(WaitReason::Maintenance) => "start the node that is in maintenance, or end its maintenance".to_owned(),
+        Some(WaitReason::HostAway) => "repair waits for a host that is expected back; stop no other host".to_owned(),
         Some(reason @ WaitReason::NoSource) => format!("{reason}: start them"),
         Some(reason) => format!("{reason}: start the storage nodes that are down, or add one"),
     };
@@ -312,10 +339,10 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
 }
 
 fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
-    let names = member_names(summary, MetadataNodeInfo::is_degraded);
+    let names = metadata_names(&summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>());
     let message =
         format!("{} not replicating or not voting: {names}", count(nodes, "metadata node is", "metadata nodes are"));
-    let remedy = match summary.metadata_troubled.iter().find(|node| !node.responds()) {
+    let remedy = match summary.degraded_members().find(|node| !node.responds()) {
         Some(node) => {
             advise(format!("start {}, and stop no other metadata node", NodeName::metadata(node.address.node)))
         }
@@ -344,7 +371,7 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
 /// Names the degraded storage nodes. The advice is for the first, which is the worst.
 fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
-    let name = |node: &UnhealthyNode| NodeName::storage(node.address.node);
+    let name = |node: &UnhealthyNode| summary.label(node.address.node);
     let state = |node: &UnhealthyNode| match node.health {
         Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
         Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
@@ -355,14 +382,14 @@ fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let more = if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
     let remedy = match nodes[..] {
         [] => advise("see the state of all nodes").run("nodes"),
-        [node] => advise(format!("{}; see the details", state(node).1)).run(format!("why {}", name(node))),
+        [node] => advise(format!("{}; see the details", state(node).1)).run(format!("why {}", argument(name(node)))),
         [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), state(node).1)).run("nodes"),
     };
     (message + more, remedy)
 }
 
-fn storage_names(nodes: &[NodeId]) -> String {
-    list(nodes.iter().map(|node| NodeName::storage(*node).to_string()).collect())
+fn storage_names(nodes: &[NodeId], summary: &ClusterSummary) -> String {
+    list(nodes.iter().map(|node| summary.label(*node)).collect())
 }
 
 fn metadata_names(nodes: &[NodeId]) -> String {

@@ -6,6 +6,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{Incarnation, NodeId, NodeName};
 use dfs_core::liveness::HealthChange;
 use dfs_core::slowness::SlowPeer;
+use dfs_core::wire::metadata::GatewayInfo;
 use dfs_core::wire::metadata::{MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -18,6 +19,28 @@ pub struct NodesReport {
     pub metadata: Vec<MetadataNodeReport>,
     /// The storage nodes. The values from heartbeats are null until the leader has received one.
     pub storage: Vec<StorageNodeReport>,
+    /// The S3 gateways that machines run.
+    pub gateways: Vec<GatewayReport>,
+}
+
+/// An S3 gateway.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct GatewayReport {
+    /// Its name, such as `gateway-1`.
+    pub name: String,
+    /// The name of its machine.
+    pub host: String,
+    /// Its TCP address.
+    pub address: SocketAddr,
+    /// `running`, `down`, or `unknown` shortly after an election.
+    pub state: &'static str,
+}
+
+impl From<&GatewayInfo> for GatewayReport {
+    fn from(gateway: &GatewayInfo) -> GatewayReport {
+        let (name, state) = (format!("gateway-{}", gateway.address.node), super::words::gateway_state(gateway));
+        GatewayReport { name, host: gateway.host.clone(), address: gateway.address.address, state }
+    }
 }
 
 impl NodesReport {
@@ -30,6 +53,7 @@ impl NodesReport {
         NodesReport {
             metadata: nodes.metadata.iter().map(member).collect(),
             storage: nodes.storage.iter().map(StorageNodeReport::from).collect(),
+            gateways: nodes.gateways.iter().map(GatewayReport::from).collect(),
         }
     }
 }
@@ -56,6 +80,8 @@ pub struct MetadataNodeReport {
     pub votes: bool,
     /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`. `status` explains it.
     pub fault: Option<&'static str>,
+    /// The name of its machine, if it runs in the service of one.
+    pub host: Option<String>,
     /// The version of the node's program.
     pub version: Option<String>,
     /// The git commit of the program; null if it was built without one, or if `version` is not known.
@@ -75,6 +101,7 @@ impl MetadataNodeReport {
             match_index: node.matched,
             last_contact_ms: node.silent_ms,
             votes: node.votes,
+            host: node.host.0.clone(),
             fault: node.fault.map(MemberFault::word),
             version: build.map(|build| build.version.to_string()),
             commit: build.and_then(|build| build.commit).map(|commit| commit.to_string()),
@@ -121,6 +148,12 @@ pub struct StorageNodeReport {
     pub host: String,
     /// Number of errors of the disk since the node started.
     pub disk_errors: Option<u64>,
+    /// Its disk, such as `h4:/mnt/disk1`, if it runs in the service of a machine.
+    pub disk: Option<String>,
+    /// The devices of that disk with their serial numbers, if they are known.
+    pub device: Option<String>,
+    /// How that disk has failed, if it has.
+    pub disk_fault: Option<String>,
     /// `active`, `maintenance`, `draining` or `removed`.
     pub mode: String,
     /// True if the node refuses new chunks because its disk is full or failed.
@@ -156,6 +189,9 @@ impl From<&StorageNodeInfo> for StorageNodeReport {
             rack: node.location.rack.clone(),
             host: node.location.host.clone(),
             disk_errors: node.load.map(|load| load.disk_errors),
+            disk: node.disk.as_ref().map(ToString::to_string),
+            device: node.disk.as_ref().map(|it| it.disk.device.clone()).filter(|device| !device.is_empty()),
+            disk_fault: node.disk_fault().map(ToString::to_string),
             mode: node.mode.to_string(),
             read_only: node.load.map(|load| load.refuses_chunks),
             slow: node.slow,

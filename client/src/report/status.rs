@@ -25,6 +25,8 @@ pub struct StatusReport {
     pub metadata: MetadataStatus,
     /// The storage nodes.
     pub storage: StorageStatus,
+    /// The S3 gateways that machines run.
+    pub gateways: Vec<super::node::GatewayReport>,
     /// The backups of the metadata.
     pub backups: BackupStatus,
     /// Number of files.
@@ -76,6 +78,7 @@ impl StatusReport {
             leader: summary.into(),
             metadata: summary.into(),
             storage: summary.into(),
+            gateways: summary.gateways.iter().map(Into::into).collect(),
             backups: BackupStatus { nodes: summary.backups, latest_age_ms: summary.backup_age_ms },
             files: summary.files,
             file_bytes: summary.file_bytes,
@@ -90,7 +93,11 @@ impl StatusReport {
             usable: has_storage.then(|| SpaceStatus::from(&summary.usable)),
             replication: summary.replication,
             domains: DomainCounts { zones, racks, hosts },
-            balance: summary.repair.balance.into(),
+            balance: BalanceStatus {
+                left_bytes: summary.repair.balance_left.map(|left| left.bytes),
+                eta_ms: summary.repair.balance_left.map(|left| dfs_core::time::whole_milliseconds(left.time)),
+                ..summary.repair.balance.into()
+            },
             pending_copies: summary.pending_copies,
             repair: summary.repair.listened.then(|| RepairStatus::from(&summary.repair)),
             cluster_time_ms: summary.cluster_time.0,
@@ -282,11 +289,21 @@ pub struct BalanceStatus {
     pub moves: u64,
     /// Their total size.
     pub bytes: u64,
+    /// An estimate of the bytes that still have to move.
+    pub left_bytes: Option<u64>,
+    /// An estimate of the time that this takes.
+    pub eta_ms: Option<u64>,
 }
 
 impl From<BalanceSummary> for BalanceStatus {
     fn from(balance: BalanceSummary) -> BalanceStatus {
-        BalanceStatus { state: balance.state.word(), moves: balance.moves, bytes: balance.bytes }
+        BalanceStatus {
+            state: balance.state.word(),
+            moves: balance.moves,
+            bytes: balance.bytes,
+            left_bytes: None,
+            eta_ms: None,
+        }
     }
 }
 

@@ -2,9 +2,12 @@
 
 use super::moment::{span, span_ms};
 use crate::NodeReport;
+use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::repair::RepairSummary;
 use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
 use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::GatewayInfo;
 use dfs_core::wire::metadata::{
     ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
 };
@@ -53,6 +56,7 @@ pub fn way_out(why: WaitReason) -> &'static str {
         WaitReason::HostAwaited | WaitReason::HostsTooFull => {
             "start or add a host, or make room on the one without a copy"
         }
+        WaitReason::HostAway => "start that host; repair begins by itself after host_repair_delay_ms",
         WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
         WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
             "wait, or raise the setting repair_share"
@@ -64,11 +68,40 @@ pub fn way_out(why: WaitReason) -> &'static str {
 }
 
 /// Describes the state of rebalancing.
-pub fn balance_progress(BalanceSummary { state, moves, bytes }: BalanceSummary) -> String {
-    match moves {
+pub fn balance_progress(repair: &RepairSummary) -> String {
+    let BalanceSummary { state, moves, bytes } = repair.balance;
+    let left =
+        repair.balance_left.map(|left| format!("; about {} and {} left", ByteCount(left.bytes), span(left.time)));
+    let done = match moves {
         0 => state.word().to_owned(),
         _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
-    }
+    };
+    done + &left.unwrap_or_default()
+}
+
+/// Says where a storage node is, such as `east/h4:/mnt/disk1`.
+pub fn place(node: &StorageNodeInfo) -> String {
+    node.disk
+        .as_ref()
+        .map_or_else(|| node.location.to_string(), |it| format!("{}:{}", node.location, it.disk.directory))
+}
+
+/// Says that a disk has failed, how, and which device it is.
+pub fn disk_failure(named: &HostDisk) -> String {
+    let fault = named.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+    let device = if named.disk.device.is_empty() { String::new() } else { format!(" ({})", named.disk.device) };
+    format!("{named} has failed{fault}{device}")
+}
+
+/// Says whether a gateway runs.
+pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
+    gateway.is_running.map_or("unknown", |is_running| if is_running { "running" } else { "down" })
+}
+
+/// Quotes a text for the shell, if it needs that.
+pub fn argument(text: String) -> String {
+    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 /// Returns the member_role of a metadata node in Raft, or its fault.
@@ -84,6 +117,7 @@ pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
 /// Describes the health and the mode of a storage node.
 pub fn storage_state(node: &StorageNodeInfo) -> String {
     let read_only = match node.load {
+        _ if node.disk_fault().is_some() => ", disk failed",
         Some(load) if load.disk_hangs => ", disk hangs",
         Some(load) if load.refuses_chunks => ", read-only",
         _ => "",

@@ -194,6 +194,7 @@ impl WaitReason {
             WaitReason::NoSource
             | WaitReason::NoTarget
             | WaitReason::Maintenance
+            | WaitReason::HostAway
             | WaitReason::HostAwaited
             | WaitReason::HostsTooFull => {
                 &[Kind::ChunksWithLastCopy, Kind::ChunksUnderReplicated, Kind::ChunksOnOneHost, Kind::DrainStuck]
@@ -215,7 +216,13 @@ impl FreeingWait {
     pub fn problems(self) -> &'static [Kind] {
         match self {
             FreeingWait::Backup => &[Kind::NoRecentBackup, Kind::NoRoomForBackup],
-            FreeingWait::Node(_) => &[Kind::StorageNodesDegraded, Kind::StorageDisksHang, Kind::StorageNodesDraining],
+            FreeingWait::Node(_) => &[
+                Kind::StorageNodesDegraded,
+                Kind::HostDown,
+                Kind::DiskFailed,
+                Kind::StorageDisksHang,
+                Kind::StorageNodesDraining,
+            ],
             FreeingWait::RepairCopies => &[],
         }
     }

@@ -175,15 +175,25 @@ impl ClusterSummary {
         self
     }
 
-    /// Returns the storage nodes that should be in service and are not, except those that are only full.
+    /// Returns the storage nodes that should be in service and are not, except those that are only full, or have another problem that says why.
     pub fn degraded_storage(&self) -> impl Iterator<Item = &UnhealthyNode> {
         let is_full = |node: NodeId| {
             self.problems
                 .iter()
                 .any(|problem| matches!(problem, Problem::StorageDisksFull(full) if full.contains(&node)))
         };
-        let degraded = self.storage_troubled.iter().filter(|node| node.is_degraded());
+        let degraded = self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
         degraded.filter(move |node| node.unreachable.is_some() || !is_full(node.address.node))
+    }
+
+    /// Returns the metadata nodes that do not count towards a majority, except those of hosts that are down.
+    pub fn degraded_members(&self) -> impl Iterator<Item = &MetadataNodeInfo> {
+        let is_explained = |node: NodeId| {
+            self.problems
+                .iter()
+                .any(|problem| matches!(problem, Problem::HostDown(outage) if outage.members.contains(&node)))
+        };
+        self.metadata_troubled.iter().filter(move |node| node.is_degraded() && !is_explained(node.address.node))
     }
 
     fn copy_problems(&self) -> Vec<Problem> {
@@ -212,7 +222,7 @@ impl ClusterSummary {
             self.storage_troubled.iter().filter(move |node| is(node)).map(|node| node.address.node)
         };
         let found = [
-            counting(members(MetadataNodeInfo::is_degraded), Problem::MetadataNodesDegraded),
+            counting(self.degraded_members().count() as u64, Problem::MetadataNodesDegraded),
             counting(members(|node| node.differs), Problem::MetadataNodesDiverged),
             counting(self.degraded_storage().count() as u64, Problem::StorageNodesDegraded),
             naming(storage(|node| node.mode == NodeMode::Draining), Problem::StorageNodesDraining),

@@ -45,6 +45,8 @@ problem_kinds! {
     MetadataDiskHangs      "metadata_disk_hangs"       Degraded    Leader;
     MetadataDisksFull      "metadata_disks_full"       Degraded    Leader;
     StorageNodesDegraded   "storage_nodes_degraded"    Degraded    Leader;
+    HostDown               "host_down"                 Degraded    Leader;
+    DiskFailed             "disk_failed"               Degraded    Leader;
     StorageDisksHang       "storage_disks_hang"        Degraded    Leader;
     StorageDisksFull       "storage_disks_full"        Degraded    Leader;
     DrainStuck             "drain_stuck"               Degraded    Leader;
@@ -70,6 +72,7 @@ problem_kinds! {
     StorageNodesDraining   "storage_nodes_draining"    Notice      Leader;
     StorageNodesSlow       "storage_nodes_slow"        Notice      Leader;
     StorageDiskErrors      "storage_disk_errors"       Notice      Leader;
+    GatewaysDown           "gateways_down"             Notice      Leader;
     UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
     NodeOverloaded         "node_overloaded"           Notice      Alarm;
     ActorRestarts          "actor_restarts"            Notice      Alarm;

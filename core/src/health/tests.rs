@@ -171,6 +171,8 @@ fn at(node: u64, machine: u8) -> NodeAddress {
 /// Returns working metadata nodes on these machines.
 fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
     let member = |(node, machine): (u64, &u8)| MetadataNodeInfo {
+        host: Default::default(),
+
         address: at(node, *machine),
         leads: node == 1,
         term: 1,
@@ -186,6 +188,8 @@ fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
 /// Returns live storage nodes, each on a machine and with the name of a host.
 fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
     let node = |(node, (machine, host)): (u64, &(u8, &str))| StorageNodeInfo {
+        disk: Default::default(),
+
         address: at(node, *machine),
         incarnation: Incarnation(1),
         store: StoreId(1),

@@ -8,6 +8,18 @@ pub const INVITATIONS_MAX: usize = 500;
 pub const INVITATION_VALIDITY_MAX_MS: u64 = 30 * DAY_MS;
 /// Maximum number of nodes that a host can ever have, with those that were removed.
 pub const HOST_NODES_MAX: usize = 1024;
+
+/// Maximum number of nodes in the description of a host, and of gateways in a reply.
+pub const DESCRIBED_NODES_MAX: usize = 256;
+
+/// Maximum length of the directory, the device and the error in the description of a disk, in bytes.
+pub const DISK_TEXT_BYTES_MAX: usize = 160;
+
+/// The service of a machine reports to the leader this often, in milliseconds.
+pub const HOST_REPORT_INTERVAL_MS: u64 = 5_000;
+
+/// A service that has not reported for this long is silent, in milliseconds. A test of its disks can delay a report by ten seconds.
+pub const HOST_SILENCE_MS: u64 = 20_000;
 /// Maximum number of keys of users that the cluster records as made on one host.
 pub const HOST_USER_KEYS_MAX: usize = 1024;
 /// Maximum number of keys that are listed as waiting for admission. Further ones are refused without a record.

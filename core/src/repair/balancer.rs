@@ -72,6 +72,15 @@ pub struct BalanceSummary {
     pub bytes: u64,
 }
 
+/// An estimate of what rebalancing still has to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalanceLeft {
+    /// The bytes to move.
+    pub bytes: u64,
+    /// The time that this takes.
+    pub time: Duration,
+}
+
 /// A search of all groups for copies that should move.
 #[derive(Clone, Debug, Default)]
 struct Search {
@@ -95,8 +104,10 @@ pub struct Balancer {
     search: Option<Search>,
     next_search: Duration,
     pages_left: u32,
-    /// Bytes that may move now. One move can make it negative.
-    budget: i128,
+    /// Bytes that each node may send or receive now. One move can make them negative.
+    budgets: BTreeMap<NodeId, i128>,
+    /// When the present rebalancing began, and the bytes that had moved before.
+    moving_since: Option<(Duration, u64)>,
     observed_at: Duration,
     /// The copies that each node is told to delete with its next heartbeat.
     surplus: BTreeMap<NodeId, BTreeSet<InventoryRecord>>,
@@ -118,7 +129,8 @@ impl Balancer {
         }
         let rate = i128::from(settings.rebalance_mib_per_s) << 20;
         let passed_ms = now.saturating_sub(self.observed_at).as_millis().cast_signed();
-        self.budget = (self.budget + rate * passed_ms / 1000).min(rate * BURST_MS / 1000);
+        let refilled = |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + rate * passed_ms / 1000;
+        self.budgets = nodes.keys().map(|node| (*node, refilled(node).min(rate * BURST_MS / 1000))).collect();
         (self.observed_at, self.pages_left) = (now, PAGES_MAX);
         if leases.copied_chunks().any(|chunk| self.wave.contains_key(&chunk)) {
             self.settled_at = now + SETTLE;
@@ -133,6 +145,7 @@ impl Balancer {
         }
         if rate == 0 || !self.may_need_moves() {
             (self.search, self.next_search) = (None, now);
+            self.moving_since.take_if(|_| self.wave.is_empty());
         } else if self.search.is_none() && self.wave.is_empty() && now >= self.next_search {
             self.search = Some(Search { began: now, ..Search::default() });
         }
@@ -155,7 +168,11 @@ impl Balancer {
     }
 
     fn may_move(&self) -> bool {
-        self.budget > 0 && self.wave.len() < WAVE_MOVES_MAX
+        self.budgets.values().any(|budget| *budget > 0) && self.wave.len() < WAVE_MOVES_MAX
+    }
+
+    fn has_budget(&self, node: NodeId) -> bool {
+        self.budgets.get(&node).is_some_and(|budget| *budget > 0)
     }
 
     /// Plans moves for the groups of a page, after which the search continues at `next`. Returns the orders, each with the node
@@ -191,7 +208,10 @@ impl Balancer {
                 self.search = Some(Search { began: view.now, ..Search::default() })
             }
             None if search.is_stale => {}
-            None => self.next_search = view.now + SEARCH_PAUSE.max(view.now.saturating_sub(search.began) * PAUSE_SHARE),
+            None => {
+                self.next_search = view.now + SEARCH_PAUSE.max(view.now.saturating_sub(search.began) * PAUSE_SHARE);
+                self.moving_since = None;
+            }
         }
         orders
     }
@@ -214,16 +234,26 @@ impl Balancer {
         let (from, to, reason) = self.best_move(chunk, replication, view, leases).ok_or(WaitReason::NoTarget)?;
         let busy = leases.busy(to);
         // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
-        if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length) || self.deleting.contains_key(&to) {
+        if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length)
+            || self.deleting.contains_key(&to)
+            || !self.has_budget(to)
+        {
             return Err(WaitReason::TargetsBusy);
         }
-        let order = order_copy(chunk, (source(chunk, view, leases)?, to), (None, reason), view, leases)?;
+        // Fails with the reason if no node can send the chunk at all.
+        source(chunk, view, leases)?;
+        let copies = chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
+        let sender = source(&ChunkFacts { copies, ..*chunk }, view, leases).map_err(|_| WaitReason::SourcesBusy)?;
+        let order = order_copy(chunk, (sender, to), (None, reason), view, leases)?;
         let bytes = space(chunk.length);
         self.fills.entry(from).and_modify(|fill| fill.used = fill.used.saturating_sub(bytes));
         self.fills.entry(to).and_modify(|fill| fill.used = fill.used.saturating_add(bytes));
         self.wave.insert(chunk.chunk, from);
         self.settled_at = view.now + SETTLE;
-        self.budget -= i128::from(bytes);
+        for node in [sender, to] {
+            *self.budgets.entry(node).or_default() -= i128::from(bytes);
+        }
+        self.moving_since.get_or_insert((view.now, self.ordered.bytes));
         self.last_move = view.now;
         self.ordered.moves += 1;
         self.ordered.bytes += u64::from(chunk.length);
@@ -301,6 +331,21 @@ impl Balancer {
     /// Returns the copies that a node should delete. Those that it keeps are chosen again.
     pub fn hand_out(&mut self, node: NodeId) -> Vec<InventoryRecord> {
         self.surplus.remove(&node).into_iter().flatten().collect()
+    }
+
+    /// Estimates what has to move until all nodes are equally full, and how long that takes at the pace so far. It is not faster than the
+    /// budget of the emptiest node allows.
+    #[must_use]
+    pub fn left(&self, now: Duration) -> Option<BalanceLeft> {
+        let (since, before) = self.moving_since?;
+        let sum = |part: fn(&Fill) -> u64| self.fills.values().map(|fill| part(fill) as f64).sum::<f64>();
+        let even = sum(|fill| fill.used) / sum(|fill| fill.room);
+        let lacking = || self.fills.values().map(|fill| (even * fill.room as f64 - fill.used as f64).max(0.0));
+        let bytes: f64 = lacking().sum();
+        let at_pace = bytes * now.saturating_sub(since).as_secs_f64() / (self.ordered.bytes - before) as f64;
+        let at_budget = lacking().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
+        let time = Duration::try_from_secs_f64(at_pace.max(at_budget)).ok()?;
+        (bytes >= 1.0).then_some(BalanceLeft { bytes: bytes as u64, time })
     }
 
     /// Returns the progress of rebalancing.

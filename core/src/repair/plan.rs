@@ -4,6 +4,7 @@ use super::lease::NodeWorkload;
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stand_in::{StandInRule, has_plenty_of_room};
 use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
+use crate::format::FormatLevel;
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX, REPAIR_COPIES_PER_NODE_MAX,
@@ -84,6 +85,8 @@ pub enum WaitReason {
     HostsTooFull,
     /// The last copy of the chunk is damaged or missing.
     LastCopyBad,
+    /// The missing copies are on a host that seems to reboot. It exists from format level 2 on: see [`WaitReason::limited_to`].
+    HostAway,
 }
 
 impl WaitReason {
@@ -99,7 +102,14 @@ impl WaitReason {
                 | WaitReason::Maintenance
                 | WaitReason::HostAwaited
                 | WaitReason::HostsTooFull
+                | WaitReason::HostAway
         )
+    }
+
+    /// Returns the closest reason that a client can decode whose newest format level is `level`.
+    #[must_use]
+    pub fn limited_to(self, level: FormatLevel) -> WaitReason {
+        if (self, level) == (WaitReason::HostAway, FormatLevel::FIRST) { WaitReason::Maintenance } else { self }
     }
 
     /// Returns true if the copy can be planned as soon as another one has finished.
@@ -124,6 +134,7 @@ impl fmt::Display for WaitReason {
             WaitReason::ClusterBusy => "the cluster is at its limit of concurrent copies",
             WaitReason::UnderWay => "copies are in progress",
             WaitReason::Maintenance => "a node with a copy is in maintenance",
+            WaitReason::HostAway => "a host with a copy is expected back",
             WaitReason::HostAwaited => {
                 "no other host can take a copy, and a second copy on one host is made only later"
             }
@@ -232,7 +243,11 @@ fn need<'g>(
     let made = |node: NodeId| chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(situation.nodes));
     let under_way = leases.of_chunk(chunk.chunk, chunk.epoch).filter(|(target, _)| !made(*target)).count();
     let has_quorum = live >= u32::from(write_quorum(group.replication));
-    let returning = chunk.count(|copy| has_quorum && copy.returns(situation.nodes));
+    let mut awaited = chunk.count(|copy| copy.is_awaited(situation.nodes));
+    if awaited > 0 && DomainKind::Host.count(&chunk.domains(situation.nodes)) < 2 {
+        awaited = 0;
+    }
+    let returning = awaited + chunk.count(|copy| has_quorum && copy.returns(situation.nodes));
     let unplanned = missing.saturating_sub(returning).saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
     let wait = if !situation.listened {
         Some(WaitReason::Listening)
@@ -245,7 +260,7 @@ fn need<'g>(
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
     } else if missing <= returning {
-        Some(WaitReason::Maintenance)
+        Some(if awaited > 0 { WaitReason::HostAway } else { WaitReason::Maintenance })
     } else if unplanned == 0 {
         Some(WaitReason::UnderWay)
     } else if is_left_to_primary(chunk, since, situation) {
@@ -424,9 +439,8 @@ fn seed(chunk: &ChunkFacts) -> u64 {
 fn replaced(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> (Option<NodeId>, CopyReason) {
     let named = |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
     let lost = chunk.copies.iter().filter(|copy| !copy.stays(situation.nodes) && !named(copy.node));
-    match lost
-        .min_by_key(|copy| (copy.returns(situation.nodes), copy.is_live(situation.nodes), !copy.counts, copy.node))
-    {
+    let returns = |copy: &CopyFacts| copy.returns(situation.nodes) || copy.is_awaited(situation.nodes);
+    match lost.min_by_key(|copy| (returns(copy), copy.is_live(situation.nodes), !copy.counts, copy.node)) {
         Some(copy) if copy.is_live(situation.nodes) => (Some(copy.node), CopyReason::Drain),
         Some(copy) if copy.counts => (Some(copy.node), CopyReason::NodeDead),
         Some(copy) => (Some(copy.node), CopyReason::StoreLost),

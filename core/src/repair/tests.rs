@@ -19,6 +19,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// A live node with much free space.
 fn alive() -> NodeFacts {
     NodeFacts {
+        is_awaited: Default::default(),
+
         chunk_bytes: 0,
         domains: Default::default(),
         address: SocketAddr::from(([10, 0, 0, 1], 7000)),

@@ -41,6 +41,8 @@ pub enum SettingKey {
     WriteDomainsMax,
     /// See [`ClusterSettings::session_lease_ms`].
     SessionLeaseMs,
+    /// See [`ClusterSettings::host_repair_delay_ms`].
+    HostRepairDelayMs,
     /// See [`ClusterSettings::trial_note_max`]. It stays the last one.
     TrialNoteMax,
 }
@@ -192,7 +194,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1 << 20,
         relation: None,
-        about: "MiB per second that the whole cluster moves to balance nodes and failure domains; 0 moves nothing",
+        about: "MiB per second that each disk sends or receives to balance nodes and failure domains; 0 moves nothing",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -234,6 +236,16 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "silence after which a mount loses its locks",
         level: FormatLevel::FIRST,
+    },
+    ClusterSetting {
+        key: SettingKey::HostRepairDelayMs,
+        name: "host_repair_delay_ms",
+        unit: SettingUnit::Milliseconds,
+        min: 0,
+        max: 24 * HOUR_MS,
+        relation: None,
+        about: "time for which repair waits for a host that seems to reboot; absences within an hour add up",
+        level: FormatLevel::SECOND,
     },
     ClusterSetting {
         key: SettingKey::TrialNoteMax,
@@ -314,6 +326,7 @@ impl ClusterSettings {
             SettingKey::DrainAfterErrors => self.drain_after_errors,
             SettingKey::WriteDomainsMax => self.write_domains_max,
             SettingKey::SessionLeaseMs => self.session_lease_ms,
+            SettingKey::HostRepairDelayMs => self.host_repair_delay_ms,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -339,6 +352,7 @@ impl ClusterSettings {
             SettingKey::DrainAfterErrors => self.drain_after_errors = value,
             SettingKey::WriteDomainsMax => self.write_domains_max = value,
             SettingKey::SessionLeaseMs => self.session_lease_ms = value,
+            SettingKey::HostRepairDelayMs => self.host_repair_delay_ms = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

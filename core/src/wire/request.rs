@@ -151,6 +151,7 @@ crate::requests! {
         124 find_unchanged  FindUnchanged            => Vec<InodeId>      [Client, Metadata] Read;
         125 change_owner    Once<ChangeOwner>        => ListEntry         [Client, Metadata] Write;
         126 excuse_members  ExcuseMembers            => Vec<NodeId>       [Admin, Metadata]  Admin;
+        127 report_host     ReportHost               => Vec<NodeId>       [Host]             Role;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -138,7 +138,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
             @let known = context.snapshot.storage_node(*node);
             tr {
                 th scope="row" { (node_link(NodeName::storage(*node))) }
-                td.optional { @if let Some(known) = known { (known.location) } }
+                td.optional { @if let Some(known) = known { (dfs_client::report::words::place(known)) } }
                 td { @if let Some(known) = known { (storage_badge(known)) } }
                 td.wide { (capitalised(words::verdict_text(*verdict))) }
             }

@@ -42,7 +42,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
                 @if let Some(node) = storage { (storage_badge(node)) }
                 @if let Some(node) = member { (member_badge(node)) }
             }
-            p { (report.address) @if let Some(node) = storage { " in " (node.location) } }
+            p { (report.address) @if let Some(node) = storage { " in " (dfs_client::report::words::place(node)) } }
         }
         (context.outage_notice())
         div.grid {

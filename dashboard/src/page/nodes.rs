@@ -1,4 +1,4 @@
-//! All nodes: the Raft members, and the storage nodes by zone and host.
+//! All nodes: the Raft members, the hosts, and the storage nodes by zone and host.
 
 use super::Context;
 use super::element::{card, counted, empty, grouped, node_link, percent, space_bar, table};
@@ -18,12 +18,14 @@ use maud::{Markup, html};
 const LONG_TABLE_ROWS: usize = 20;
 
 pub fn page(context: Context<'_>) -> Markup {
-    let storage = context.snapshot.report.as_ref().map(|report| &report.nodes.storage[..]);
+    let nodes = context.snapshot.report.as_ref().map(|report| &report.nodes);
     html! {
         div.title { h1 { "Nodes" } }
         (members(context))
         (context.outage_notice())
-        @if let Some(storage) = storage { (context.aged(storage_nodes(storage, context.now))) }
+        @if let Some(nodes) = nodes {
+            (context.aged(html! { (super::hosts::list(nodes)) (storage_nodes(&nodes.storage, context.now)) }))
+        }
     }
 }
 
@@ -148,6 +150,7 @@ fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
             td.wrap { (storage_badge(node)) }
             td.optional {
                 @if !node.location.rack.is_empty() { span.soft { (node.location.rack) " / " } } (node.location.host)
+                @if let Some(it) = node.disk.as_ref() { ":" (it.disk.directory) }
             }
             td { (of_load(&fill)) }
             td.number.optional { (of_load(&|load| html! { (ByteCount(load.chunk_bytes)) })) }
@@ -158,7 +161,7 @@ fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
     }
 }
 
-fn storage_tone(node: &StorageNodeInfo) -> Tone {
+pub fn storage_tone(node: &StorageNodeInfo) -> Tone {
     let is_impaired = node.slow || node.unreachable.is_some() || node.load.is_some_and(|load| load.refuses_chunks);
     match (node.health, node.mode) {
         (Health::Unknown, _) | (_, NodeMode::Removed) => Tone::Muted,

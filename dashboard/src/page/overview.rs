@@ -5,6 +5,7 @@ use super::command::{advice, capitalised, command};
 use super::element::{bar, card, counted, grouped, node_link, space_bar};
 use super::tone::Tone;
 use super::{Context, events, nodes, repair};
+use crate::growth::Forecast;
 use crate::route::Route;
 use crate::snapshot::LeaderReport;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
@@ -61,13 +62,13 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
 fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
     let latest = context.snapshot.events.iter().rev().take(EVENTS_SHOWN);
     html! {
-        div.tiles { (tiles(&report.summary)) }
+        div.tiles { (tiles(&report.summary, context.snapshot.growth.forecast(report.summary.usable.free_bytes))) }
         div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) }
         (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest)))
     }
 }
 
-fn tiles(summary: &ClusterSummary) -> Markup {
+fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
     let tile = |title: &str, figure: Markup, drawing: Markup, note: Markup| {
         html! { section.card.tile { h2 { (title) } strong { (figure) } (drawing) small { (note) } } }
     };
@@ -81,6 +82,11 @@ fn tiles(summary: &ClusterSummary) -> Markup {
         (ByteCount(used)) " used of " (ByteCount(total))
         " with " (counted(summary.replication.into(), "copy", "copies"))
         @if let Some(node) = summary.usable.limited_by.first() { "; limited by " (node_link(NodeName::storage(*node))) }
+        @if let Some(Forecast { full_in, observed }) = forecast {
+            br;
+            @if let Some(time) = full_in { "Full in " (rough(time)) " at the rate of the last " } @else { "No growth in the last " }
+            (rough(observed))
+        }
     };
     let files_note = html! {
         (ByteCount(summary.file_bytes)) " in files" br;
@@ -103,6 +109,14 @@ fn tiles(summary: &ClusterSummary) -> Markup {
         (tile("Storage nodes alive", storage.0, storage.1, storage_note))
         (tile("Metadata nodes up", metadata.0, metadata.1, leader_note))
     }
+}
+
+/// Shows a time in its largest unit.
+fn rough(time: std::time::Duration) -> Markup {
+    let units = [(365 * 86_400, "year", "years"), (86_400, "day", "days"), (3600, "hour", "hours")];
+    let (seconds, one, many) =
+        units.into_iter().find(|unit| time.as_secs() >= 2 * unit.0).unwrap_or((60, "minute", "minutes"));
+    html! { (counted(time.as_secs() / seconds, one, many)) }
 }
 
 /// Selects one kind of transfers, and has its name.

@@ -75,7 +75,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
     let backup = summary.backup_age_ms.map(std::time::Duration::from_millis);
     rows.extend([
         ("Repaired", made),
-        ("Balance", html! { (words::balance_progress(repair.balance)) }),
+        ("Balance", html! { (words::balance_progress(repair)) }),
         (
             "Backup",
             html! { @if let Some(age) = backup { "metadata saved " (rounded(age)) " ago" } @else { "none yet" } },

@@ -165,6 +165,14 @@ pub struct BackupContent {
     pub(super) members: StoredMembership,
 }
 
+impl BackupContent {
+    /// Returns the highest number of a metadata node.
+    #[must_use]
+    pub fn last_member(&self) -> u64 {
+        self.members.nodes().map(|(id, _)| id.node.0).max().unwrap_or(0)
+    }
+}
+
 /// Reads and checks a whole backup file.
 ///
 /// # Errors

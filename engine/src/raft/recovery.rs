@@ -90,6 +90,8 @@ pub enum RecoverySource {
 /// The metadata after a recovery, or what it would contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredState {
+    /// The id of the cluster.
+    pub cluster: ClusterId,
     /// The term and the index of the last log entry that was recovered. Later changes are lost.
     pub last: LogPlace,
     /// Number of files. A dry run does not know the latest changes.
@@ -224,6 +226,7 @@ impl RecoverRaft<'_> {
         let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
         let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
         let mut recovered = RecoveredState {
+            cluster: cluster.id,
             // A dry run does not apply the log.
             last: logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
             files: counters.files,

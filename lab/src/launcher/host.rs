@@ -124,7 +124,11 @@ impl Hosts<'_> {
             let (machine, options) = (self.machine(host), self.options(host));
             create_private(machine.root())?;
             if first == shape.names().next().unwrap_or(first) && self.record.cluster.is_none() {
-                let settings = ClusterSettings { replication: shape.replication(), ..ClusterSettings::default() };
+                let settings = ClusterSettings {
+                    replication: shape.replication(),
+                    host_repair_delay_ms: 0,
+                    ..ClusterSettings::default()
+                };
                 let admin = client.joining().credentials().clone();
                 found_local(world, &machine, (root, admin), (&options, &local), settings).await?;
                 continue;

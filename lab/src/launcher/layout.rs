@@ -14,7 +14,6 @@ use crate::certificate::create_private;
 use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
 use dfs_machine::local;
-use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

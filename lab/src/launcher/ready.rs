@@ -116,7 +116,7 @@ mod tests {
 
     fn judged(metadata: Vec<MetadataNodeInfo>, storage: Vec<StorageNodeInfo>, age_ms: Option<u64>) -> String {
         let names: Vec<NodeName> = Shape::new(3, 1).unwrap().names().collect();
-        let nodes = ClusterNodes { metadata, storage };
+        let nodes = ClusterNodes { gateways: Default::default(), metadata, storage };
         match not_ready(&names, &nodes, |_| age_ms.map(Duration::from_millis)).first() {
             None => "ready".to_owned(),
             Some((name, reason)) => format!("{name}: {reason}"),

@@ -42,6 +42,13 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
+    let has_moved = network::listen_address(world, file.listen) != file.listen;
+    if has_moved {
+        let text = format!("this machine no longer has {}, but {}", file.address, network::own_addresses());
+        let new = network::other_source(&file).await.or(network::own_address(None).await.ok());
+        let new = new.map_or("ADDRESS".to_owned(), |address| address.to_string());
+        findings.push(Finding::problem("address", text, format_args!("dfs-cli set-address {new}")));
+    }
     let check_disk = async |node| {
         Some(
             disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve(), Some(directory.root()))
@@ -49,6 +56,10 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         )
     };
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
+    // All checks of the network would fail, and blame something else.
+    if has_moved {
+        return;
+    }
     for node in file.nodes_of(Role::Gateway) {
         let finding = gateway::check(world, directory, &file, node).await;
         findings.push(finding.unwrap_or_else(|failure| Finding::failure("nodes", failure)));
@@ -107,6 +118,8 @@ fn certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
 async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>, findings: &mut Vec<Finding>) {
     let opened =
         machine.map(|file| format!("; this machine needs {}", network::ports_to_open(file))).unwrap_or_default();
+    let moved =
+        machine.map_or("", |_| "; if they have other addresses now, run `dfs-cli set-address --metadata ADDRESS`");
     let leadership = match client.admin().who_leads().await {
         Ok(leadership) => leadership,
         Err(ClientError::Refused(Refusal::Revoked)) if machine.is_some() => {
@@ -116,7 +129,7 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
             return findings.push(Finding::failure("cluster", error.into()));
         }
         Err(error) => {
-            let fix = format!("start the metadata nodes, and let UDP through to them{opened}");
+            let fix = format!("start the metadata nodes, and let UDP through to them{opened}{moved}");
             return findings.push(Finding::problem("cluster", Failure::from(error).message, fix));
         }
     };
@@ -177,6 +190,11 @@ async fn ports_in(world: &World, client: &Client, file: &MachineFile) -> Finding
         Ok(closed) if closed.is_empty() => {
             Finding::ok("ports in", format_args!("the leader reaches all UDP ports; keep {needed} open"))
         }
+        Ok(_) if let Some(source) = network::other_source(file).await => Finding::problem(
+            "address",
+            format_args!("the leader cannot reach {}; this machine reaches it from {source}", file.address),
+            format_args!("dfs-cli set-address {source}"),
+        ),
         Ok(closed) => Finding::problem(
             "ports in",
             format_args!("the leader cannot reach UDP {} at {}", network::port_list(closed), file.address),

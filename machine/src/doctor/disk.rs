@@ -50,7 +50,7 @@ pub async fn check(
             format!("mount its disk; if that is lost, {replace}"),
         ),
         DiskCondition::OfOtherNode(other) => (format!("{shown} has the disk of {other}"), MOUNT_ADVICE.to_owned()),
-        DiskCondition::Fails(cause) => (format!("cannot use {shown}: {cause}"), repair),
+        DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => (format!("cannot use {shown}: {cause}"), repair),
         DiskCondition::Silent => (format!("{shown} has not responded for {}", span(DISK_WITHIN)), repair),
         DiskCondition::Unknown(cause) => (
             format!("cannot run the test of {shown}: {cause}"),

@@ -1,4 +1,4 @@
-//! The check of a gateway of this machine. The cluster does not track gateways.
+//! The check of a gateway of this machine.
 
 use super::{Finding, REPLACE_KEYS, SEE_LOG};
 use crate::directory::MachineDirectory;

@@ -81,7 +81,11 @@ mod tests {
     #[test]
     fn a_node_that_is_not_alive_is_never_passed_over() {
         let with = |health| {
-            Ok(ClusterNodes { metadata: Vec::new(), storage: vec![StorageNodeInfo { health, ..storage_node(1) }] })
+            Ok(ClusterNodes {
+                gateways: Default::default(),
+                metadata: Vec::new(),
+                storage: vec![StorageNodeInfo { health, ..storage_node(1) }],
+            })
         };
         let own = [NodeName::storage(NodeId(1))];
         assert_eq!(results(with(Health::Alive), &own), [CheckResult::Ok]);

@@ -75,8 +75,12 @@ impl ServiceDisk {
             tracing::warn!(%error, "cannot rename the file NEW in the data directory");
         }
         let disk = self.clone();
-        let record = move || mount_point::record(&disk.machine, disk.label.node, &disk.path);
+        let record = move || {
+            mount_point::record(&disk.machine, disk.label.node, &disk.path)?;
+            crate::device::record(&disk.machine, disk.label.node, &disk.path)
+        };
         if self.label.node.role == Role::Storage
+            && self.home.is_none()
             && let Ok(Err(failure)) = scope.blocking(record).await
         {
             tracing::warn!("{failure}");

@@ -5,8 +5,10 @@ use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
 use crate::system::NodeProcess;
 use dfs_core::backoff::Backoff;
+use dfs_core::id::NodeName;
 use dfs_core::id::Role;
 use dfs_transport::world::{Entropy, World};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -100,20 +102,21 @@ impl Children {
         !self.children.is_empty() && self.children.iter().all(is_idle)
     }
 
+    /// Returns the nodes that do not run, or that keep ending.
+    pub fn down(&self) -> BTreeSet<NodeName> {
+        self.children.iter().filter(|child| !child.is_well()).map(|child| child.node.name).collect()
+    }
+
     pub fn are_stopped(&self) -> bool {
         self.children.is_empty()
     }
 
-    /// Describes the nodes in one line. One that keeps ending counts as failing until it has run for a while.
+    /// Describes the nodes in one line.
     pub fn status(&self) -> String {
-        let is_well = |child: &&Child| match child.state {
-            ChildState::Running { since, .. } => child.failures == 0 || since.elapsed() > STABLE_AFTER / 6,
-            ChildState::Waiting { .. } | ChildState::Stopping { .. } => false,
-        };
         let names = |children: Vec<&Child>| {
             children.iter().map(|child| child.node.name.to_string()).collect::<Vec<_>>().join(", ")
         };
-        match self.children.iter().partition::<Vec<_>, _>(is_well) {
+        match self.children.iter().partition::<Vec<_>, _>(|child| child.is_well()) {
             (running, others) if others.is_empty() => format!("running: {}", names(running)),
             (running, others) => format!("not running: {}; running: {}", names(others), names(running)),
         }
@@ -121,6 +124,11 @@ impl Children {
 }
 
 impl Child {
+    /// A node that keeps ending counts as failing until it has run for a while.
+    fn is_well(&self) -> bool {
+        matches!(self.state, ChildState::Running { since, .. } if self.failures == 0 || since.elapsed() > STABLE_AFTER / 6)
+    }
+
     fn is_stopping(&self) -> bool {
         matches!(self.state, ChildState::Stopping { .. })
     }

@@ -2,12 +2,15 @@
 
 use super::{FileSystem, Lock, LockKind, NodeProcess, System};
 use crate::file::MachineNode;
+use crate::label::DiskLabel;
 use crate::privileges::{Owner, Privileges, user_name};
+use crate::probe::DiskCondition;
 use crate::space::DiskSpace;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{self, directory_of, sync_directory};
 use dfs_core::unit::ByteCount;
 use dfs_transport::identity::{Identity, IdentityError};
+use futures_util::future::BoxFuture;
 use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
@@ -18,6 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 /// Chunks and backups are not encrypted, so only the service may enter a data directory.
 const DATA_MODE: u32 = 0o700;
@@ -117,6 +121,10 @@ impl System for Linux {
             fchown(&directory, Some(owner.user), Some(owner.group))?;
         }
         directory.set_permissions(Permissions::from_mode(DATA_MODE))
+    }
+
+    fn probe(&self, directory: PathBuf, label: DiskLabel, time: Duration) -> BoxFuture<'static, DiskCondition> {
+        Box::pin(async move { crate::probe::test(&directory, Some(label), time).await })
     }
 
     fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {

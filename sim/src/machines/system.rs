@@ -6,16 +6,20 @@ use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
 use dfs_engine::disk::unreadable;
 use dfs_machine::file::MachineNode;
+use dfs_machine::label::DiskLabel;
 use dfs_machine::privileges::{Owner, Privileges};
+use dfs_machine::probe::DiskCondition;
 use dfs_machine::space::DiskSpace;
 use dfs_machine::system::{FileSystem, Lock, LockKind, NodeProcess, System};
 use dfs_transport::identity::{Identity, IdentityError};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 
 /// The number of shared holders that a lock can have. An exclusive holder takes all their places.
@@ -162,6 +166,17 @@ impl System for SimSystem {
 
     fn give(&self, directory: &Path, _: Owner) -> io::Result<()> {
         self.step(directory, |_| Some(()))
+    }
+
+    fn probe(&self, directory: PathBuf, _: DiskLabel, _: Duration) -> BoxFuture<'static, DiskCondition> {
+        let found = DiskLabel::read(self, &directory).and_then(|label| Ok((label, self.file_system(&directory)?)));
+        Box::pin(std::future::ready(match found {
+            Ok((Some(_), FileSystem { device, space, .. })) => {
+                DiskCondition::Works { sync_time: Duration::ZERO, space, device }
+            }
+            Ok((None, _)) => DiskCondition::Unlabelled,
+            Err(cause) => DiskCondition::Fails(cause.to_string()),
+        }))
     }
 
     fn start(&self, _: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {

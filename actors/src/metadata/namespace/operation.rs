@@ -52,9 +52,18 @@ impl NamespaceServer {
         self.record_event(Decision::UnknownChunksDiscarded { by: client.to_string() }).await
     }
 
-    pub(super) async fn explain(&self, request: ExplainChunks, deadline: Instant) -> Result<ExplainedChunks, Refusal> {
+    pub(super) async fn explain(
+        &self,
+        request: ExplainChunks,
+        level: dfs_core::format::FormatLevel,
+        deadline: Instant,
+    ) -> Result<ExplainedChunks, Refusal> {
         let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
         let worst = self.repair.seat.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
+        let worst = worst.map(|told| dfs_core::repair::ChunkExplanation {
+            waits: told.waits.map(|why| why.limited_to(level)),
+            ..told
+        });
         Ok(ExplainedChunks { worst, next })
     }
 }

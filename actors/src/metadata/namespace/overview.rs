@@ -5,6 +5,10 @@ use super::problem::ClusterNodes;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::capacity::{self, NodeSpace, UsableSpace};
 use dfs_core::health;
+use dfs_core::health::{HostProblems, ObservedHosts, Problem};
+use dfs_core::host::DescribedNodes;
+use dfs_core::id::NodeId;
+use dfs_core::id::NodeName;
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
@@ -19,10 +23,11 @@ use dfs_core::wire::metadata::{
     NodeHistory, NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
 };
 use dfs_engine::raft::StateView;
+use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 impl NamespaceServer {
-    fn metadata_nodes(&self) -> Vec<MetadataNodeInfo> {
+    fn metadata_nodes(&self, described: &DescribedNodes) -> Vec<MetadataNodeInfo> {
         let leadership = self.raft.leadership();
         let progress = self.raft.member_progress();
         let leader = leadership.leader.map(|leader| leader.node);
@@ -38,28 +43,34 @@ impl NamespaceServer {
                 votes: progress.is_none_or(|progress| progress.votes),
                 differs: differing.contains(&address.node),
                 fault: progress.and_then(|progress| progress.fault),
+                host: described.0.get(&NodeName::metadata(address.node)).map(|it| it.host.clone()).into(),
             }
         };
         leadership.members.iter().copied().map(describe).collect()
     }
 
-    async fn storage_nodes(&self, nodes: Vec<NodeRecord>, deadline: Instant) -> Result<Vec<StorageNodeInfo>, Refusal> {
-        let status = self.node_status(&nodes, deadline).await?;
-        let describe = |(record, status): (NodeRecord, NodeStatus)| StorageNodeInfo {
+    fn storage_nodes(
+        &self,
+        nodes: &[NodeRecord],
+        status: &[NodeStatus],
+        described: &DescribedNodes,
+    ) -> Vec<StorageNodeInfo> {
+        let describe = |(record, status): (&NodeRecord, &NodeStatus)| StorageNodeInfo {
             address: NodeAddress { node: record.node, address: record.address },
             incarnation: record.incarnation,
             store: record.store,
             build: record.build,
-            location: record.location,
+            location: record.location.clone(),
+            disk: described.disk(record.node).into(),
             mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
             silent_ms: status.silent.map(whole_milliseconds),
             load: status.load,
-            slow_for: status.slow_for,
+            slow_for: status.slow_for.clone(),
             slow: status.slow,
             unreachable: status.unreachable.clone(),
         };
-        Ok(nodes.into_iter().zip(status).map(describe).collect())
+        nodes.iter().zip(status).map(describe).collect()
     }
 
     pub(super) async fn node_status(
@@ -77,8 +88,11 @@ impl NamespaceServer {
         let records: Vec<_> =
             nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
         let more = records.len() == NODES_PAGE_MAX;
-        let metadata = if after.is_none() { self.metadata_nodes() } else { Vec::new() };
-        Ok(NodePage { metadata, storage: self.storage_nodes(records, deadline).await?, more })
+        let described = self.described_nodes().await?;
+        let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, &described);
+        let first = after.is_none().then(|| (self.metadata_nodes(&described), self.gateways(&described).into()));
+        let (metadata, gateways) = first.unwrap_or_default();
+        Ok(NodePage { metadata, storage, more, gateways })
     }
 
     /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
@@ -130,10 +144,25 @@ impl NamespaceServer {
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let leadership = self.raft.leadership();
         let leader = leadership.leader.ok_or(Refusal::Unavailable)?;
-        let metadata = self.metadata_nodes();
+        let now = self.raft.cluster_time();
+        let excused_members = self.raft.read_local(move |view| meta::excused_members(view, now)).await?.into();
+        let described = self.described_nodes().await?;
+        let (metadata, gateways) = (self.metadata_nodes(&described), self.gateways(&described));
         let registered: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let storage = self.node_status(&registered, deadline).await?;
-        let troubled = troubled(&registered, &storage, self.raft.cluster_time());
+        let awaited =
+            registered.iter().zip(&storage).filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
+        let observed = ObservedHosts {
+            metadata: &metadata,
+            storage: &self.storage_nodes(&registered, &storage, &described),
+            gateways: &gateways,
+            described: &described,
+            responding: &self.responding_hosts(),
+            awaited: &awaited.collect(),
+        };
+        // Old metadata refuses all storage nodes. That they seem dead is no problem of their hosts.
+        let of_hosts = if totals.history.outdated_by.is_none() { observed.problems() } else { HostProblems::default() };
+        let troubled = troubled(&registered, &storage, &of_hosts.explained, now);
         let in_state = |health| count(storage.iter().filter(|node| node.health == health).count());
         let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
@@ -143,7 +172,7 @@ impl NamespaceServer {
         let (repair, spread) =
             self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &registered, status: &storage };
-        let problems = self.problems(nodes, spread, deadline).await?;
+        let problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?].concat();
         let (capacity_bytes, available_bytes, usable) =
             space(&known, registered.iter().zip(&storage), settings.replication);
         let summary = ClusterSummary {
@@ -188,8 +217,15 @@ impl NamespaceServer {
             chunks: totals.chunks,
             traffic: self.watcher.traffic(deadline).await?,
             repair,
+            disks: Default::default(),
+            gateways: gateways.into(),
+            excused_members,
         };
-        Ok(summary.diagnosed())
+        let mut summary = summary.diagnosed();
+        let named = summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();
+        let named = named.chain(summary.storage_troubled.iter().map(|node| node.address.node));
+        summary.disks.0 = named.filter_map(|node| Some((node, described.disk(node)?))).collect();
+        Ok(summary)
     }
 }
 
@@ -211,8 +247,13 @@ pub(super) fn space<'n>(
     (capacity_bytes, available_bytes, capacity::usable(&nodes, replication))
 }
 
-/// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first.
-fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Vec<UnhealthyNode> {
+/// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first, and `explained` ones last.
+fn troubled(
+    nodes: &[NodeRecord],
+    status: &[NodeStatus],
+    explained: &BTreeSet<NodeId>,
+    now: ClusterTime,
+) -> Vec<UnhealthyNode> {
     let describe = |(record, status): (&NodeRecord, &NodeStatus)| UnhealthyNode {
         address: NodeAddress { node: record.node, address: record.address },
         health: status.health,
@@ -222,6 +263,7 @@ fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Ve
         refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
         slow: status.slow,
         unreachable: status.unreachable.clone(),
+        is_explained: explained.contains(&record.node).into(),
     };
     let is_well = |node: &UnhealthyNode| {
         (node.health, node.mode) == (Health::Alive, NodeMode::Active)
@@ -236,7 +278,7 @@ fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Ve
         Health::Alive => 2,
         Health::Unknown => 3,
     };
-    troubled.sort_by_key(|node| (rank(node), node.address.node));
+    troubled.sort_by_key(|node| (*node.is_explained, rank(node), node.address.node));
     troubled
 }
 

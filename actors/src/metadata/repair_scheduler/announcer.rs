@@ -52,7 +52,8 @@ impl Announcer {
             }
             return;
         }
-        let stuck = || summary.held_back.iter().filter(|(why, _)| why.is_stuck());
+        // The wait for a host ends by itself.
+        let stuck = || summary.held_back.iter().filter(|(why, _)| why.is_stuck() && **why != WaitReason::HostAway);
         if self.repair.is_none() && (summary.copies_under_way > 0 || stuck().next().is_some()) {
             self.repair = Some((now, self.last.copies_made));
             events.add(Decision::RepairBegan { replicas: copies_missing, bytes: summary.bytes_missing });

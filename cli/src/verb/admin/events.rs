@@ -30,7 +30,7 @@ pub struct EventsArgs {
     last: usize,
     /// List only the events about this storage node
     #[arg(long, value_parser = parse_storage_node)]
-    node: Option<NodeName>,
+    node: Option<dfs_client::NodeChoice>,
     /// Keep listing new events
     #[arg(short, long)]
     follow: bool,
@@ -46,6 +46,10 @@ impl EventsArgs {
         run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
+                let node = match &self.node {
+                    Some(node) => Some(client.admin().resolve(node).await?),
+                    None => None,
+                };
                 let (mut first, mut limit) = (0, self.last);
                 loop {
                     let mut events = match client.admin().events(first).await {
@@ -53,9 +57,7 @@ impl EventsArgs {
                         events => events?,
                     };
                     first = events.last().map_or(first, |(last, _)| last + 1);
-                    events.retain(|(_, event)| {
-                        self.node.is_none_or(|node| event.decision.storage_node() == Some(node.id))
-                    });
+                    events.retain(|(_, event)| node.is_none_or(|node| event.decision.storage_node() == Some(node.id)));
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
                         print(
                             if self.json {

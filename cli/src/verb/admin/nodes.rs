@@ -33,8 +33,8 @@ Without a metadata leader it shows which metadata nodes respond, and exits with 
 pub struct NodesArgs {
     #[command(subcommand)]
     verb: Option<NodesVerb>,
-    /// Node to show in detail, such as storage-2
-    node: Option<NodeName>,
+    /// Node to show in detail, such as storage-2 or h4:/mnt/disk1
+    node: Option<dfs_client::NodeChoice>,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -70,8 +70,8 @@ impl NodesArgs {
                         return Err(leaderless::explain(client, error, show).await);
                     }
                 };
-                if let Some(name) = self.node {
-                    let detail = Detail::fetch(client, &nodes, name).await?;
+                if let Some(choice) = &self.node {
+                    let detail = Detail::fetch(client, &nodes, client.admin().resolve(choice).await?).await?;
                     return show(self.json, || detail.report(), || detail.screen());
                 }
                 let members = client.admin().describe_members(&nodes.metadata).await;
@@ -90,7 +90,7 @@ fn ago(silent_ms: Option<u64>) -> String {
 }
 
 fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
-    let mut metadata = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT"]);
+    let mut metadata = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
     for node in &nodes.metadata {
         let MetadataNodeInfo { address, leads, term, matched, silent_ms, .. } = node;
         let role = words::member_role(node);
@@ -102,6 +102,7 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
             term,
             &or_unknown(*matched),
             &contact,
+            &node.host.as_deref().unwrap_or("-"),
         ]);
     }
     let mut storage =
@@ -117,10 +118,20 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
             &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
             &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
             &or_unknown(node.load.map(|load| load.pending_copies)),
-            &node.location,
+            &words::place(node),
         ]);
     }
-    format!("{metadata}\n{storage}\n{}{}", hosts(&by_host), versions(nodes, members))
+    let mut gateways = Table::new(["GATEWAY", "ADDRESS", "STATE", "HOST"]);
+    for node in &nodes.gateways {
+        gateways.row([
+            &format_args!("gateway-{}", node.address.node),
+            &node.address.address,
+            &words::gateway_state(node),
+            &node.host,
+        ]);
+    }
+    let gateways = if nodes.gateways.is_empty() { String::new() } else { format!("{gateways}\n") };
+    format!("{metadata}\n{storage}\n{gateways}{}{}", hosts(&by_host), versions(nodes, members))
 }
 
 /// Formats the sums of each host, if there are several hosts and one has several disks. `nodes` are sorted by location.
@@ -170,7 +181,7 @@ pub mod tests {
         let full =
             StorageNodeInfo { health: Health::Alive, silent_ms: Some(1200), load: Some(load), ..storage_node(3) };
         let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
-        let nodes = ClusterNodes { metadata, storage: vec![storage_node(2), full] };
+        let nodes = ClusterNodes { gateways: Default::default(), metadata, storage: vec![storage_node(2), full] };
         assert_eq!(
             tables(&nodes, &MemberDescriptions::new()),
             "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT\n\

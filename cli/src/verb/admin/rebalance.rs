@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli rebalance
-  dfs-cli settings set rebalance_mib_per_s=200      move faster; 0 stops
+  dfs-cli settings set rebalance_mib_per_s=200      move faster, per disk; 0 stops
 
 The cluster rebalances by itself, also without this command.";
 
@@ -47,7 +47,7 @@ impl RebalanceArgs {
                 for node in client.admin().nodes().await?.storage {
                     let Some(load) = node.load else { continue };
                     let (name, state) = (NodeName::storage(node.address.node), words::storage_state(&node));
-                    table.row([&name, &node.location, &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
+                    table.row([&name, &words::place(&node), &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
                 }
                 print(table)
             },
@@ -59,13 +59,14 @@ async fn follow(client: &Client) -> Result<(), Failure> {
     let mut printed = None;
     loop {
         sleep(INTERVAL).await;
-        let balance = client.admin().status().await?.repair.balance;
+        let repair = client.admin().status().await?.repair;
+        let balance = repair.balance;
         if balance.state == BalanceState::Off {
             return Err(Failure::new(FailureKind::Refused, "rebalancing is off")
                 .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
         }
         if printed.replace(balance) != Some(balance) {
-            note(words::balance_progress(balance));
+            note(words::balance_progress(&repair));
         }
         if balance.state == BalanceState::Balanced {
             return match client.admin().count_copies(None, drop).await?.misplaced {

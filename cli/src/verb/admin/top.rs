@@ -151,7 +151,7 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, Cli
             ),
         ),
         ("repair", status::repair(&summary.repair, summary.pending_copies, settings.dead_after_ms)),
-        ("balance", words::balance_progress(summary.repair.balance)),
+        ("balance", words::balance_progress(&summary.repair)),
         ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
     ]);
     Ok(Snapshot { head, nodes: rows })

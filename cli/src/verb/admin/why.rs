@@ -9,15 +9,18 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
+use dfs_client::NodeChoice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
 use dfs_client::report::words;
 use dfs_client::{Client, ClientError, FileName};
+use dfs_core::host::HostDisk;
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::membership::CopyReason;
+use dfs_core::wire::metadata::StorageLoad;
 use dfs_core::wire::metadata::{
     ChunkTotals, ExplainChunks, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
 };
@@ -32,7 +35,7 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state, and its older versions that lack copies
   dfs-cli why 17:3                a chunk as BLOB:INDEX, as in `stat -v`, errors and logs
-  dfs-cli why storage-2";
+  dfs-cli why h4:/mnt/disk1       a storage node, also as storage-2";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -58,12 +61,10 @@ impl WhyArgs {
 
     async fn answer(&self, client: &Client) -> Result<WhyReport, Failure> {
         let subject = self.subject.as_deref().unwrap_or_default();
-        if subject.parse::<NodeName>().is_ok() {
-            return node(
-                client,
-                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(FailureKind::Usage, why))?,
-            )
-            .await;
+        if subject.parse::<NodeChoice>().is_ok() {
+            let choice =
+                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(FailureKind::Usage, why))?;
+            return node(client, client.admin().resolve(&choice).await?).await;
         }
         if let Some((blob, index)) = subject.split_once(':')
             && let (Ok(blob), Ok(index)) = (blob.parse(), index.parse())
@@ -141,7 +142,7 @@ async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, 
         let Some(node) = known.iter().find(|node| node.address.node == *id) else { continue };
         table.row([
             &NodeName::storage(*id),
-            &node.location,
+            &words::place(node),
             &words::storage_state(node),
             &words::verdict_text(*verdict),
         ]);
@@ -167,16 +168,17 @@ async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
     let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
     let state =
         troubled.map_or_else(|| words::storage_state(&info), |node| status::condition(node, summary.cluster_time));
-    let disk = info.load.map(|load| {
-        format!("{} full; {} since its start", rebalance::fill(&load), count(load.disk_errors, "error", "errors"))
-    });
+    let errors = |load: StorageLoad| count(load.disk_errors, "error", "errors");
+    let disk = info.disk.as_ref().filter(|_| info.disk_fault().is_some()).map(words::disk_failure);
+    let disk =
+        disk.or(info.load.map(|load| format!("{} full; {} since its start", rebalance::fill(&load), errors(load))));
     let left = client.admin().count_copies(Some(name.id), drop).await?;
     let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
     let all = client.admin().events(0).await?;
     let about_node = all.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
     let events: Vec<String> = about_node.map(|(number, event)| events::line(*number, event)).collect();
     Ok(WhyReport::Node {
-        node: vec![format!("{name} in {} is {state}", info.location)],
+        node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: Vec::from_iter(disk),
         chunks: vec![format!("{chunks} count on it; without it {lacking} lack a copy, and {only} have none")],
         next: vec![next_for(&info, name, left)],
@@ -187,6 +189,21 @@ async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
 
 fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String {
     match (info.mode, info.health) {
+        _ if let Some(HostDisk { host, disk }) = info.disk.as_ref().filter(|_| info.disk_fault().is_some()) => {
+            match left.unavailable {
+                0 => format!(
+                    "mount a new disk there, and run on {host}: `dfs-cli disks replace {}`",
+                    words::argument(disk.directory.clone())
+                ),
+                _ => "keep the disk, and try to mount it again: it has the only copies of some chunks".to_owned(),
+            }
+        }
+        (NodeMode::Active, Health::Dead) if info.disk.is_some() && left.unavailable == 0 => {
+            format!(
+                "start its host and its service, and see `dfs-cli doctor` there; if the host is lost, run `dfs-cli nodes remove --host {}`",
+                info.location.host
+            )
+        }
         (_, Health::Dead) if left.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
         (NodeMode::Maintenance { .. }, Health::Dead) => "start it before its maintenance ends".to_owned(),
         (NodeMode::Draining, _) if left.under_replicated == 0 => {

@@ -58,7 +58,9 @@ impl Subject {
             ("why", true) => Some(Subject::Remote),
             _ if argument.get_long() == Some("cluster") => Some(Subject::Cluster),
             _ if value == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
-            _ if value == TypeId::of::<NodeName>() => Some(Subject::Node),
+            _ if value == TypeId::of::<NodeName>() || value == TypeId::of::<dfs_client::NodeChoice>() => {
+                Some(Subject::Node)
+            }
             _ => remote.iter().any(|remote| value == *remote).then_some(Subject::Remote),
         }
     }

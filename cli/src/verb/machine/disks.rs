@@ -104,6 +104,10 @@ impl DisksArgs {
         | DisksVerb::Remove { machine, .. }) = &self.verb;
         let directory = machine.open()?;
         let file = directory.read()?;
+        let removed = match &self.verb {
+            DisksVerb::Remove { disk, .. } => Some(disk.find(&directory, &file)?.name),
+            _ => None,
+        };
         run_with_client(
             |world| directory.client(world, &file),
             async |world, client| match self.verb {
@@ -140,6 +144,7 @@ impl DisksArgs {
                 }
             },
         )
+        .map_err(|failure| removed.iter().fold(failure, |failure, node| super::explain_interruption(failure, &node.to_string())))
     }
 }
 

@@ -8,7 +8,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 use dfs_machine::disks::Removal;
-use dfs_machine::leave::{LeftData, leave};
+use dfs_machine::leave::{LeftData, last_gateways, leave};
 
 const EXAMPLES: &str = "\
 Example:
@@ -34,13 +34,12 @@ impl LeaveArgs {
         let directory = self.machine.open()?;
         let file = directory.read()?;
         check_can_confirm(self.yes)?;
-        for gateway in file.nodes_of(Role::Gateway) {
-            let name = gateway.name;
-            note(format_args!(
-                "warning: {name} ends with this machine; S3 clients need another gateway, which `dfs-cli invite gateway` adds"
-            ));
-        }
         run_interruptible(async |world| {
+            for gateway in last_gateways(&world, &directory, &file).await {
+                note(format_args!(
+                    "warning: {gateway} ends with this machine, and no other gateway runs; S3 clients need one, which `dfs-cli invite gateway` adds"
+                ));
+            }
             let action = if self.force { "delete the keys of" } else { "move all data off" };
             if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
             {
@@ -57,5 +56,6 @@ impl LeaveArgs {
             }
             Ok(())
         })
+        .map_err(|failure| super::explain_interruption(failure, &format!("--host {}", file.name)))
     }
 }

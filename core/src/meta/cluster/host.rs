@@ -5,15 +5,18 @@
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
 use crate::format::Behaviour;
+use crate::host::DescribedNodes;
 use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
 use crate::meta::record::HostRecord;
+use crate::meta::state::HOST_DESCRIPTIONS;
 use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     CredentialId, Decision, InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked,
 };
+use crate::model::{DescribeHost, HostDescription};
 use crate::quorum::Topology;
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -295,6 +298,34 @@ pub fn nodes_without_host(view: &dyn StateReader, nodes: &StorageNodes) -> Resul
     Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
+/// Stores the description of a host, unless that was removed meanwhile.
+pub fn describe(
+    tx: &mut Transaction<'_>,
+    DescribeHost { name, description }: &DescribeHost,
+) -> Result<(), MetadataError> {
+    if !HOSTS.contains(&tx.state, name.clone())? {
+        return Err(JoinRefusal::UnknownHost.into());
+    }
+    tx.put(HOST_DESCRIPTIONS, name.clone(), description);
+    Ok(())
+}
+
+/// Returns the description of the host with this name, if it has one.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn host_description(view: &dyn StateReader, name: &str) -> Result<Option<HostDescription>, StateError> {
+    HOST_DESCRIPTIONS.get(view, name.to_owned())
+}
+
+/// Returns all nodes that the services of hosts have described.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn described_nodes(view: &dyn StateReader) -> Result<DescribedNodes, StateError> {
+    Ok(DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?))
+}
+
 /// Removes a host, and revokes its keys. The leader has checked that it has no member of the metadata cluster.
 ///
 /// The keys of users that were made on it end too, unless the host leaves by itself.
@@ -315,6 +346,9 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
         } else if revocation::revoke(tx, &Revoked::Key(key))? {
             event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key })?;
         }
+    }
+    if HOST_DESCRIPTIONS.contains(&tx.state, name.clone())? {
+        tx.delete(HOST_DESCRIPTIONS, name.clone());
     }
     tx.delete(HOSTS, name.clone());
     Ok(())

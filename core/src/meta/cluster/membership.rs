@@ -7,6 +7,8 @@ use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
 use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::location::{Domains, Location};
 use crate::maintenance;
+use crate::meta::StateError;
+use crate::meta::StateReader;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
 use crate::meta::table::MetadataError;
@@ -14,6 +16,7 @@ use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, SetNodeMode};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
+use crate::time::ClusterTime;
 use crate::token::TokenSecret;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -164,6 +167,15 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     }
     tx.put(NODES, node, &NodeRecord { mode, ..record });
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
+}
+
+/// Returns the metadata nodes that are in maintenance at the time `now`.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn excused_members(view: &dyn StateReader, now: ClusterTime) -> Result<Vec<NodeId>, StateError> {
+    let excused = EXCUSED_MEMBERS.get(view, ())?.unwrap_or_default().0;
+    Ok(excused.into_iter().filter(|(_, until)| *until > now).map(|(node, _)| node).collect())
 }
 
 /// Begins or ends the maintenance of metadata nodes, and returns all that are in maintenance.

@@ -21,6 +21,7 @@ impl Command {
             | Command::ReserveIds(_)
             | Command::SetNodeMode(_)
             | Command::ExcuseMembers(_)
+            | Command::DescribeHost(_)
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
             | Command::GiveUpKeeper(_)

@@ -50,6 +50,7 @@ use crate::meta::upkeep::lifecycle::{self, ExpireObjects};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
+use crate::model::DescribeHost;
 use crate::model::{
     AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
     ChangeOwner, ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget,
@@ -218,6 +219,7 @@ commands! {
     repeatable SetKeyHost      => (),              origin::set_own_host;
     once       ChangeOwner     => ListEntry,       attribute::change_owner;
     repeatable ExcuseMembers   => Vec<NodeId>,     membership::excuse_members;
+    repeatable DescribeHost    => (),              host::describe;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -415,6 +417,7 @@ impl fmt::Display for Command {
             Command::GiveUpKeeper(GiveUpKeeper { request, .. }) => write!(f, "give up {:?}", request.keeper),
             Command::SetAttributes(request) => write!(f, "set attributes of {}", request.target),
             Command::ChangeOwner(request) => write!(f, "change the owner of {}", request.target),
+            Command::DescribeHost(DescribeHost { name, .. }) => write!(f, "describe the host {name}"),
             Command::ExcuseMembers(ExcuseMembers { nodes, .. }) => write!(f, "set the maintenance of {nodes:?}"),
             Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
             Command::DiscardChunks(_) => write!(f, "discard unknown chunks"),

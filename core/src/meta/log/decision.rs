@@ -121,6 +121,7 @@ impl Command {
             | Command::SetAttributes(_)
             | Command::ChangeOwner(_)
             | Command::ExcuseMembers(_)
+            | Command::DescribeHost(_)
             | Command::OpenSession(_)
             | Command::EndSession(_)
             | Command::SetClaim(_)

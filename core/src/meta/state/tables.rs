@@ -14,6 +14,7 @@ use crate::meta::record::{
     UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
+use crate::model::HostDescription;
 use crate::model::{
     BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
     Revoked, Rights,
@@ -236,6 +237,8 @@ tables! {
     0x89 REPLACED_SIGNERS: Table<(), ReplacedSigners> => ReplacedSigners;
     /// The metadata nodes that may be away for maintenance.
     0x8A EXCUSED_MEMBERS: Table<(), ExcusedMembers> => ExcusedMembers;
+    /// What the service of each host has last said about its nodes.
+    0x8B HOST_DESCRIPTIONS: Table<String, HostDescription> => HostDescription;
 }
 
 macro_rules! versions {
@@ -265,6 +268,7 @@ versions! {
     ExcusedMembers: 1;
     FileClaims: 1;
     FormerName: 1;
+    HostDescription: 1;
     HostRecord: 1;
     IndexProgress: 1;
     IndexedGrant: 1;

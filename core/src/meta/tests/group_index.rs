@@ -136,6 +136,8 @@ fn an_audit_finds_groups_without_their_index_entries() {
 fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
+            is_awaited: Default::default(),
+
             chunk_bytes: 0,
             domains: Default::default(),
             mode: Default::default(),

@@ -3,18 +3,22 @@
 use super::{Health, NodeMode};
 use crate::build::Build;
 use crate::capacity::UsableSpace;
+use crate::format::Added;
 use crate::format::FormatLevel;
 use crate::health::Problem;
+use crate::host::HostDisk;
 use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
 use crate::limit::CHUNK_BYTES_DEFAULT;
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
+use crate::model::DiskFault;
 use crate::repair::RepairSummary;
 use crate::slowness::SlowPeer;
 use crate::time::{ClusterTime, WallTime};
 use crate::traffic::{Traffic, TrafficSample};
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -70,6 +74,19 @@ pub struct NodePage {
     pub storage: Vec<StorageNodeInfo>,
     /// True if there are more storage nodes after this page.
     pub more: bool,
+    /// The gateways that machines run. Only the first page has them.
+    pub gateways: Added<2, Vec<GatewayInfo>>,
+}
+
+/// An S3 gateway, as the service of its machine reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayInfo {
+    /// Its number, and its TCP address.
+    pub address: NodeAddress,
+    /// The name of its machine.
+    pub host: String,
+    /// False if it does not run, or its machine is silent. Absent while a new leader has not heard from that machine.
+    pub is_running: Option<bool>,
 }
 
 /// A member of the metadata cluster, as the leader knows it.
@@ -91,6 +108,8 @@ pub struct MetadataNodeInfo {
     pub differs: bool,
     /// What else is wrong with this node, apart from silence.
     pub fault: Option<MemberFault>,
+    /// The name of its machine, if the service of one has described it.
+    pub host: Added<2, Option<String>>,
 }
 
 /// What is wrong with a metadata node that runs. The `Display` form follows the name of the node in a sentence.
@@ -183,6 +202,22 @@ pub struct StorageNodeInfo {
     pub unreachable: Option<Unreachable>,
     /// Where the node is.
     pub location: Location,
+    /// Its disk, if the service of a machine has described it.
+    pub disk: Added<2, Option<HostDisk>>,
+}
+
+impl StorageNodeInfo {
+    /// Returns the name of the node for operators, such as `h4:/mnt/disk1` or `storage-3`.
+    #[must_use]
+    pub fn label(&self) -> String {
+        HostDisk::label(self.disk.as_ref(), self.address.node)
+    }
+
+    /// Returns how the disk of the node has failed, if it has.
+    #[must_use]
+    pub fn disk_fault(&self) -> Option<&DiskFault> {
+        self.disk.as_ref()?.disk.fault.as_ref()
+    }
 }
 
 /// The load of a storage node, sent with every heartbeat.
@@ -335,6 +370,20 @@ pub struct ClusterSummary {
     pub chunks: u64,
     /// The transfers of all storage nodes under this leader.
     pub traffic: TrafficSample,
+    /// The disks of the storage nodes that this summary names, as far as they are described.
+    pub disks: Added<2, BTreeMap<NodeId, HostDisk>>,
+    /// The gateways that machines run.
+    pub gateways: Added<2, Vec<GatewayInfo>>,
+    /// The metadata nodes that are in maintenance.
+    pub excused_members: Added<2, Vec<NodeId>>,
+}
+
+impl ClusterSummary {
+    /// Returns the name of a storage node for operators, such as `h4:/mnt/disk1` or `storage-3`.
+    #[must_use]
+    pub fn label(&self, node: NodeId) -> String {
+        HostDisk::label(self.disks.get(&node), node)
+    }
 }
 
 /// Why the space of deleted files is not free yet.
@@ -377,6 +426,8 @@ pub struct UnhealthyNode {
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
+    /// True if a problem of its host or its disk says why.
+    pub is_explained: Added<2, bool>,
 }
 
 impl UnhealthyNode {

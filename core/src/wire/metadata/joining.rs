@@ -105,3 +105,13 @@ pub struct ListHolders {
     /// The last key of the previous page.
     pub after: Option<KeyId>,
 }
+
+/// The regular report of the service of a machine. The reply has those of its storage nodes that are silent or refuse chunks, so that
+/// the service tests their disks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportHost {
+    /// Its nodes. The leader stores this if it has changed.
+    pub description: crate::model::HostDescription,
+    /// Its gateways that are running.
+    pub gateways: Vec<crate::id::NodeId>,
+}

@@ -1,24 +1,25 @@
 //! `meta recover`: makes one metadata node the first of a recovered cluster.
 
-mod administrator;
-
+use crate::command::connect::ClusterChoice;
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
 use crate::verb::node::run::load_settings;
 use crate::view::output::note;
 use crate::view::table::count;
-use administrator::{Administrator, AdministratorArgs};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{NodeName, Role};
 use dfs_machine::directory::MachineDirectory;
+use dfs_machine::enrolment::{HostOptions, domain_name};
 use dfs_machine::label::DiskLabel;
 use dfs_machine::node::environment;
 use dfs_machine::node::environment::with_node;
+use dfs_machine::recovery::{AdministratorChoice, Recovered, Recovery};
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
 use dfs_transport::world::World;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -32,7 +33,7 @@ Use this only if most metadata nodes have lost their disks for good, or if `dfs-
 
 1. Stop all metadata nodes.
 2. Run --dry-run on each node that has kept its disk.
-3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, restore it with --from.
+3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, restore it with --from. That works on any machine.
 4. Otherwise recover the node with the highest term; among equals, the one with the highest log entry. Name the others with --lost.
 
 If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the newest backup or disk from before the copy was put back.
@@ -60,8 +61,21 @@ pub struct RecoverArgs {
     /// The other metadata nodes, whose disks are lost for good
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<NodeName>,
-    #[command(flatten)]
-    administrator: AdministratorArgs,
+    /// Client file of the administrator who is served at once [default: a new one with --recovery-key, or else your own]
+    #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
+    admin: Option<PathBuf>,
+    /// Where to write the client file of the new administrator [default: recovery-XXXXXXXX.toml]
+    #[arg(long, value_name = "FILE", requires = "recovery_key", conflicts_with = "admin")]
+    client_file: Option<PathBuf>,
+    /// On a machine that is in no cluster: the address at which others reach it [default: that of its default route]
+    #[arg(long, value_name = "IP", requires = "from", conflicts_with = "config")]
+    address: Option<IpAddr>,
+    /// On such a machine: the UDP port for its metadata node [default: 7001]
+    #[arg(long, value_name = "PORT", requires = "from", conflicts_with = "config", value_parser = clap::value_parser!(u16).range(1..65_000))]
+    port: Option<u16>,
+    /// On such a machine: a name that no host of the cluster has [default: its host name and a number]
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "config", value_parser = domain_name)]
+    name: Option<String>,
     /// Only show what the metadata of this node contains
     #[arg(long, conflicts_with = "from")]
     dry_run: bool,
@@ -77,138 +91,53 @@ impl RecoverArgs {
         };
         self.lost.iter().copied().try_for_each(super::check_role)?;
         let lost = self.lost.iter().map(|node| node.id).collect();
-        let machine = self.config.is_none().then(|| self.machine.open()).transpose()?;
-        runtime::run(async |world| {
-            let (_lock, settings) = match &machine {
-                Some(directory) => {
-                    (Some(directory.lock().await?), self.machine_settings(&world, directory, root.as_ref())?)
-                }
-                None => (None, load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?),
-            };
-            let admin = match self.dry_run {
-                true => None,
-                false => self.administrator.choose(&world, &settings, machine.as_ref(), root.as_ref())?,
-            };
-            let environment = environment::open_without_metrics(&settings, build::current())?;
-            let scope = environment.world.scope.clone();
-            let cluster = machine.as_ref().map(MachineDirectory::read).transpose()?.map(|file| file.cluster);
-            let recovered = dfs_nodes::recover(
-                &settings,
-                environment,
-                source,
-                lost,
-                cluster,
-                admin.as_ref().map(|admin| admin.record.clone()),
-            )
-            .await;
-            scope.kill();
-            let recovered = recovered.map_err(|error| match error {
-                StartError::InUse => Failure::new(FailureKind::Other, error),
-                error => Failure::new(FailureKind::LocalFile, error),
-            })?;
-            let (recovered, node) = (recovered.map_err(explain)?, NodeName::metadata(settings.node));
-            if self.dry_run {
-                show(&recovered, node);
-                return Ok(());
-            }
-            report(&recovered);
-            if let Some(directory) = &machine {
-                DiskLabel { node, cluster: directory.read()?.cluster }
-                    .write_settled(&dfs_machine::system::Linux, &settings.data)?;
-            }
-            // The recovery is done, so the advice holds even if this fails.
-            let saved = match &admin {
-                Some(admin) if recovered.guards_keys => admin.save(machine.as_ref()),
-                None if recovered.guards_keys => {
-                    note(
-                        "warning: no administrator was named, so all clients wait for every storage node; if one is lost, recover again with --admin FILE",
-                    );
-                    Ok(())
-                }
-                _ => {
-                    note(
-                        "warning: this metadata has format level 1, so it accepts keys that it does not know, and revoked access keys work again",
-                    );
-                    Ok(())
-                }
-            };
-            let issued = match root.as_ref().zip(admin.as_ref()) {
-                Some((root, admin)) => set_issuer(&world, root, admin, settings).await,
-                None => Ok(()),
-            };
-            advise(&recovered, node, machine.is_some());
-            if self.from.is_some() {
-                note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
-            }
-            issued.map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`")).and(saved)
-        })
-    }
-
-    /// Returns the settings of this machine's metadata node. With the root key, it first gets valid certificates.
-    fn machine_settings(
-        &self,
-        world: &World,
-        directory: &MachineDirectory,
-        root: Option<&RecoveryKey>,
-    ) -> Result<NodeSettings, Failure> {
-        let file = directory.read()?;
-        let Some(node) = file.nodes_of(Role::Metadata).next() else {
-            return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
-                .hint("run this on a machine that had one"));
+        let admin =
+            AdministratorChoice { named: self.admin, new: self.client_file, own: ClusterChoice::default().path().ok() };
+        let host = HostOptions { address: self.address, port: self.port, name: self.name, ..HostOptions::default() };
+        let is_anywhere = self.from.is_some() && root.is_some();
+        let recovery = Recovery { source, lost, root, admin, host };
+        let recovered = if let Some(config) = &self.config {
+            let settings = load_settings(Role::Metadata, Some(config), Vec::new())?;
+            runtime::run(async |world| recovery.run_alone(&world, settings, build::program()).await)?
+        } else {
+            let directory = if is_anywhere { self.machine.create() } else { self.machine.open() }?;
+            runtime::run(async |world| recovery.run(&world, &directory).await)?
         };
-        if !self.dry_run && directory.service_lock().is_held()? {
-            return Err(
-                Failure::new(FailureKind::Refused, "the service is running").hint("stop it first: systemctl stop dfs")
+        if self.dry_run {
+            show(&recovered.state, recovered.settings.name());
+            return Ok(());
+        }
+        report(&recovered.state);
+        report_administrator(&recovered);
+        advise(&recovered, self.config.is_none());
+        if self.from.is_some() {
+            note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
+        }
+        recovered.unfinished.map_or(Ok(()), Err)
+    }
+}
+
+fn report_administrator(recovered: &Recovered) {
+    match &recovered.admin {
+        _ if !recovered.state.guards_keys => note(
+            "warning: this metadata has format level 1, so it accepts keys that it does not know, and revoked access keys work again",
+        ),
+        None => note(
+            "warning: no administrator was named, so all clients wait for every storage node; if one is lost, recover again with --admin FILE",
+        ),
+        Some(admin) => {
+            let (name, path) = (&admin.record.name, admin.path.display());
+            if admin.new.is_some() {
+                note(format_args!("wrote the client file of a new administrator to {path}"));
+            }
+            note(format_args!(
+                "{name} is served at once, with --cluster {path}; other clients wait until all storage nodes have returned their revocation lists"
+            ));
+            note(
+                "keys that the recovered metadata does not know are refused; `dfs-cli certs admit` lists and admits them",
             );
         }
-        match root {
-            Some(root) => root.renew_machine(world, directory, &file)?,
-            None if self.from.is_some() => {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    "a backup lacks the key with which the cluster signs certificates",
-                )
-                .hint("add --recovery-key FILE"));
-            }
-            None => {}
-        }
-        directory.settings((&file, node), |sources| NodeSettings::load(Role::Metadata, sources))
     }
-}
-
-/// Runs the recovered node for a moment, and gives it a new issuer.
-async fn set_issuer(
-    world: &World,
-    root: &RecoveryKey,
-    admin: &Administrator,
-    settings: NodeSettings,
-) -> Result<(), Failure> {
-    let key =
-        admin.key.ok_or_else(|| Failure::new(FailureKind::Usage, "the key of the administrator is of another kind"))?;
-    with_node(settings, build::current(), async |node| {
-        let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
-        Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
-    })
-    .await
-}
-
-fn explain(error: RecoveryError) -> Failure {
-    let failure = Failure::new(FailureKind::Other, &error);
-    let hint = match error {
-        RecoveryError::Nothing => "give a backup with --from; storage nodes keep some in `backups`",
-        RecoveryError::NotEmpty => "run the command without --from to use it, or move it away to restore the backup",
-        RecoveryError::Incomplete => "use another metadata node, or move the data directory away and restore a backup",
-        RecoveryError::OtherRuns(_) => {
-            "if most metadata nodes have kept their disks, start them all instead; otherwise stop this one first"
-        }
-        RecoveryError::Silent(_) => "if their disks are lost for good, name them with --lost; otherwise start them",
-        RecoveryError::Backup | RecoveryError::OtherCluster => "use another backup",
-        RecoveryError::BackupFormat(_)
-        | RecoveryError::RestoreInterrupted
-        | RecoveryError::Open(_)
-        | RecoveryError::Storage(_) => return failure,
-    };
-    failure.hint(hint)
 }
 
 fn show(found: &RecoveredState, node: NodeName) {
@@ -237,13 +166,20 @@ fn report(recovered: &RecoveredState) {
     }
 }
 
-fn advise(recovered: &RecoveredState, node: NodeName, has_service: bool) {
+fn advise(Recovered { state: recovered, settings, is_new, .. }: &Recovered, has_service: bool) {
+    let (node, address) = (settings.name(), settings.advertise.unwrap_or(settings.listen));
     let others: Vec<String> = recovered.others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
     if has_service {
         note("now start the service");
+        if *is_new {
+            note(format_args!(
+                "this machine has the new {node}; on each other machine run: dfs-cli set-address --metadata {address}"
+            ));
+            note("give users that address for their client files");
+        }
         for other in others {
             note(format_args!(
-                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks replace {other}"
+                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks replace {other}; if that machine is lost: dfs-cli meta remove {other}"
             ));
         }
         return;

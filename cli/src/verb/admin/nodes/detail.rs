@@ -27,7 +27,7 @@ impl Detail {
     pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<Detail, Failure> {
         let unknown = || dfs_client::failure::no_such_node(name);
         if name.role == Role::Gateway {
-            return Err(unknown().hint("the cluster does not track its gateways; see `dfs-cli cluster status`"));
+            return Err(unknown().hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
         }
         let (known, address) = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
@@ -72,6 +72,7 @@ fn storage_values(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Vec<(&'st
         ("state", format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms))),
         ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
     ];
+    values.extend(node.disk.iter().map(|it| ("disk", format!("{it} {}", it.disk.device).trim_end().to_owned())));
     match node.load {
         None => values.push(("space", "unknown: no heartbeat since the leader was elected".to_owned())),
         Some(load) => {

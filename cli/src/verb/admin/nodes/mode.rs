@@ -7,6 +7,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{NOTES, note};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::NodeChoice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::{Client, PreparedDescent};
@@ -51,9 +52,9 @@ The copies of a removed node count again when it has read them back, from ten mi
 
 #[derive(Args, Debug)]
 struct NodeArgs {
-    /// Storage node, such as storage-2
+    /// Storage node, such as h4:/mnt/disk1 or storage-2
     #[arg(value_parser = parse_storage_node, required_unless_present_any = ["host", "zone"])]
-    node: Option<NodeName>,
+    node: Option<NodeChoice>,
     /// All storage nodes of this host
     #[arg(long, value_name = "NAME", conflicts_with = "node")]
     host: Option<String>,
@@ -112,9 +113,10 @@ pub struct ActivateArgs {
     target: NodeArgs,
 }
 
-pub fn parse_storage_node(text: &str) -> Result<NodeName, &'static str> {
-    let name = text.parse().ok().filter(|name: &NodeName| name.role == Role::Storage);
-    name.ok_or("name a storage node, such as storage-2, or use --host or --zone; for metadata nodes see `dfs-cli meta`")
+pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
+    let name =
+        text.parse().ok().filter(|choice| !matches!(choice, NodeChoice::Name(name) if name.role != Role::Storage));
+    name.ok_or("name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or --zone; for metadata nodes see `dfs-cli meta`")
 }
 
 impl NodeArgs {
@@ -124,8 +126,8 @@ impl NodeArgs {
 
     /// Returns the chosen nodes. Fails if there is none.
     async fn nodes(&self, client: &Client) -> Result<Vec<StorageNodeInfo>, Failure> {
-        if let Some(node) = self.node {
-            return Ok(vec![find(client, node).await?]);
+        if let Some(node) = &self.node {
+            return Ok(vec![find(client, client.admin().resolve(node).await?).await?]);
         }
         let fits = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
         let mut nodes = client.admin().nodes().await?.storage;
@@ -308,9 +310,9 @@ impl RemoveArgs {
 
 impl ActivateArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.target.run(async |client| match self.target.node {
+        self.target.run(async |client| match &self.target.node {
             // A removed node is not listed.
-            Some(node) => activate(client, &[node]).await,
+            Some(node) => activate(client, &[client.admin().resolve(node).await?]).await,
             None => activate(client, &names_of(&self.target.nodes(client).await?)).await,
         })
     }

@@ -20,20 +20,26 @@ pub fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
     let (files, bytes) = (count(summary.files, "file", "files"), ByteCount(summary.file_bytes));
     let uploads = count(summary.open_uploads, "open upload", "open uploads");
     let copies = count(summary.pending_copies, "copy", "copies");
-    labelled([
+    let gateways = summary
+        .gateways
+        .iter()
+        .map(|it| format!("gateway-{} on {} is {}", it.address.node, it.host, words::gateway_state(it)));
+    let lines = [
         ("cluster", summary.cluster.to_string()),
         ("leader", format!("{leader} at {address} (term {term}, log index {applied})")),
         ("metadata", metadata(summary)),
         ("storage", storage(summary)),
+        ("gateways", gateways.collect::<Vec<_>>().join("\n")),
         ("files", format!("{files}, {bytes}; {uploads}")),
         ("space", space(summary)),
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
         ("domains", domains(summary)),
-        ("balance", words::balance_progress(summary.repair.balance)),
+        ("balance", words::balance_progress(&summary.repair)),
         ("backups", backups(summary)),
         ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
-    ])
+    ];
+    labelled(lines.into_iter().filter(|(_, text)| !text.is_empty()))
 }
 
 /// Describes the space for files, what limits it, and the space of the disks.
@@ -45,7 +51,10 @@ fn space(summary: &ClusterSummary) -> String {
     let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
     text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
     if !usable.limited_by.is_empty() {
-        let (nodes, stranded) = (SpaceStatus::from(usable).limited_by.join(", "), ByteCount(usable.stranded_bytes));
+        let (nodes, stranded) = (
+            usable.limited_by.iter().map(|node| summary.label(*node)).collect::<Vec<_>>().join(", "),
+            ByteCount(usable.stranded_bytes),
+        );
         text += &format!(
             "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
             summary.replication
@@ -122,7 +131,11 @@ fn storage(summary: &ClusterSummary) -> String {
         }
     }
     for node in &summary.storage_troubled {
-        text += &format!("\n{} is {}", NodeName::storage(node.address.node), condition(node, summary.cluster_time));
+        let (name, state) = (NodeName::storage(node.address.node), condition(node, summary.cluster_time));
+        text += &summary
+            .disks
+            .get(&name.id)
+            .map_or(format!("\n{name} is {state}"), |disk| format!("\n{disk}: {name} is {state}"));
     }
     match summary.storage_troubled_more {
         0 => text,
@@ -174,10 +187,12 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
         Some(ago) => format!("last scan {} ago", span(ago)),
         None => "the first scan is not finished".to_owned(),
     };
+    let left =
+        repair.eta.filter(|eta| !eta.is_zero()).map(|eta| format!(", about {} left", span(eta))).unwrap_or_default();
     if repair.chunks_below == 0 {
         return match repair.swept {
             Some(_) if repair.copies_under_way > 0 => {
-                format!("moving {}; {scan}", count(repair.copies_under_way, "copy", "copies"))
+                format!("moving {}{left}; {scan}", count(repair.copies_under_way, "copy", "copies"))
             }
             Some(_) if pending_copies > 0 => format!("waiting for the pending copies; {scan}"),
             Some(_) => format!("nothing to do; {scan}"),
@@ -192,10 +207,7 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
         text += &format!(", {} of {} unavailable", chunks(repair.chunks_unavailable), files(repair.files_unavailable));
     }
     let (copies, bytes) = (count(repair.copies_missing, "copy", "copies"), ByteCount(repair.bytes_missing));
-    text += &format!("\n{copies} to make ({bytes}), {} in progress", repair.copies_under_way);
-    if let Some(eta) = repair.eta {
-        text += &format!(", about {} left", span(eta));
-    }
+    text += &format!("\n{copies} to make ({bytes}), {} in progress{left}", repair.copies_under_way);
     for (reason, number) in &repair.held_back {
         text += &format!("\n{} waiting: {reason}", chunks(*number));
     }

@@ -33,7 +33,7 @@ pub struct AdmitArgs {
     keys: Vec<PathBuf>,
     /// Stop waiting for the revocation lists of these storage nodes; what only they know as revoked is valid again
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = parse_storage_node)]
-    without: Vec<NodeName>,
+    without: Vec<dfs_client::NodeChoice>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -52,8 +52,11 @@ impl AdmitArgs {
     async fn change(&self, client: &Client) -> Result<(), Failure> {
         let keys = self.keys.iter().map(|named| self.find(named, client)).collect::<Result<Vec<_>, _>>()?;
         if !self.without.is_empty() {
-            client.admin().skip_revocation_lists(self.without.iter().map(|node| node.id).collect()).await?;
-            note(format_args!("the cluster does not wait for {}", names(&self.without)));
+            let without =
+                futures_util::future::try_join_all(self.without.iter().map(|node| client.admin().resolve(node)))
+                    .await?;
+            client.admin().skip_revocation_lists(without.iter().map(|node| node.id).collect()).await?;
+            note(format_args!("the cluster does not wait for {}", names(&without)));
         }
         for (key, holder) in keys {
             match client.admin().admit_key(key, holder).await {

@@ -1,0 +1,106 @@
+//! Takes the reports of the services of machines, and tells hosts, disks and gateways from them.
+
+use super::NamespaceServer;
+use super::joining::Sender;
+use dfs_core::format::FormatLevel;
+use dfs_core::host::{DescribedNode, DescribedNodes};
+use dfs_core::id::{NodeId, Role};
+use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
+use dfs_core::meta::{self, MetadataError};
+use dfs_core::model::DescribeHost;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::{GatewayInfo, Health, ReportHost};
+use dfs_engine::raft::StateView;
+use dfs_transport::lock::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const SILENCE: Duration = Duration::from_millis(HOST_SILENCE_MS);
+
+/// The last report of each service to this leader. It is in memory only, and clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct HostContacts(Arc<Mutex<Contacts>>);
+
+#[derive(Debug, Default)]
+struct Contacts {
+    /// The Raft term of these reports, and when this leader first looked at them.
+    term: Option<(u64, Instant)>,
+    /// When each running service has reported, and its gateways that ran.
+    hosts: BTreeMap<String, (Instant, Vec<NodeId>)>,
+}
+
+impl NamespaceServer {
+    /// Runs `work` on the recent reports. Its second argument is true if every running service has had the time to report.
+    fn with_contacts<T>(&self, work: impl FnOnce(&mut Contacts, bool) -> T) -> T {
+        let term = self.raft.leadership().term;
+        let mut contacts = self.contacts.0.lock();
+        contacts.term.take_if(|(known, _)| *known != term);
+        let has_listened = contacts.term.get_or_insert((term, Instant::now())).1.elapsed() > SILENCE;
+        contacts.hosts.retain(|_, (at, _)| at.elapsed() < SILENCE);
+        work(&mut contacts, has_listened)
+    }
+
+    pub(super) async fn report_host(
+        &self,
+        report: ReportHost,
+        sender: Sender,
+        deadline: Instant,
+    ) -> Result<Vec<NodeId>, Refusal> {
+        let ReportHost { mut description, gateways } = report;
+        if !description.is_valid() || gateways.len() > DESCRIBED_NODES_MAX {
+            return Err(Refusal::TooLarge);
+        }
+        let read = move |view: &StateView| {
+            let (name, host) = meta::host_of(view, sender.key)?;
+            Ok::<_, MetadataError>((meta::host_description(view, &name)?, name, host))
+        };
+        let (stored, name, host) = self.raft.read(read).await?;
+        description.nodes.retain(|node| host.nodes.contains_key(&node.name));
+        self.with_contacts(|contacts, _| match description.is_stopping {
+            true => contacts.hosts.remove(&name),
+            false => contacts.hosts.insert(name.clone(), (Instant::now(), gateways)),
+        });
+        let storage = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
+        let storage: Vec<NodeId> = storage.map(|node| node.name.id).collect();
+        if stored.as_ref() != Some(&description) && self.raft.state().level >= FormatLevel::SECOND {
+            self.raft.write(DescribeHost { name, description }).await?;
+        }
+        let status = storage.iter().zip(self.watcher.status(storage.clone(), deadline).await?);
+        let troubled = status.filter(|(_, status)| {
+            matches!(status.health, Health::Suspect | Health::Dead)
+                || status.load.is_some_and(|load| load.refuses_chunks)
+        });
+        Ok(troubled.map(|(node, _)| *node).collect())
+    }
+
+    /// Returns the nodes that services have described, from the state of this node. It need not be the leader.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn described_nodes(&self) -> Result<DescribedNodes, Refusal> {
+        self.raft.read_local(|view| meta::described_nodes(view)).await
+    }
+
+    /// Returns the hosts whose service is running and has reported recently.
+    pub(super) fn responding_hosts(&self) -> BTreeSet<String> {
+        self.with_contacts(|contacts, _| contacts.hosts.keys().cloned().collect())
+    }
+
+    pub(super) fn gateways(&self, described: &DescribedNodes) -> Vec<GatewayInfo> {
+        let gateways = described.0.values().filter(|it| it.node.name.role == Role::Gateway).take(DESCRIBED_NODES_MAX);
+        self.with_contacts(|contacts, has_listened| {
+            let describe = |it: &DescribedNode| {
+                let running = contacts.hosts.get(&it.host).map(|(_, running)| running.contains(&it.node.name.id));
+                GatewayInfo {
+                    address: NodeAddress { node: it.node.name.id, address: it.node.address },
+                    host: it.host.clone(),
+                    is_running: running.or((has_listened || it.is_stopping).then_some(false)),
+                }
+            };
+            gateways.map(describe).collect()
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! `set-address`: changes the address of this machine, or where it looks for the metadata nodes.
+
+use crate::command::machine_options::MachineArgs;
+use crate::command::own_client_file::default_path;
+use crate::command::runtime::run_interruptible;
+use crate::view::output::note;
+use clap::Args;
+use dfs_client::failure::Failure;
+use dfs_core::id::Role;
+use dfs_machine::address::AddressChange;
+use dfs_transport::address::HostAddress;
+use std::net::IpAddr;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli set-address 10.0.0.14                    this machine has got another address
+  dfs-cli set-address --metadata 10.0.0.11:7001    all metadata nodes that it knows have moved
+
+Run it as root on the machine. The service restarts its nodes, and they tell the cluster. No data moves.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct SetAddressArgs {
+    /// Address at which others reach this machine
+    #[arg(value_name = "IP", required_unless_present = "metadata")]
+    address: Option<IpAddr>,
+    /// Accept an address that no interface has, because a router translates it
+    #[arg(long, requires = "address")]
+    nat: bool,
+    /// Addresses of metadata nodes, with their ports
+    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
+    metadata: Vec<HostAddress>,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+impl SetAddressArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (directory, client) = (self.machine.open()?, default_path().ok());
+        let change = AddressChange { own: self.address, is_translated: self.nat, metadata: self.metadata };
+        let (file, has_client) =
+            run_interruptible(async |world| change.run(&world, &directory, client.as_deref()).await)?;
+        note(format_args!(
+            "{} now has{}:",
+            file.name,
+            if has_client { " these addresses, and your client file too" } else { "" }
+        ));
+        super::report(&directory, &file)?;
+        for member in file.nodes_of(Role::Metadata).filter(|_| change.own.is_some()).map(|node| file.address_of(node)) {
+            note(format_args!(
+                "if no other metadata node has kept its address, run on the other machines: dfs-cli set-address --metadata {member}"
+            ));
+        }
+        Ok(())
+    }
+}

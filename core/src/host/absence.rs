@@ -1,0 +1,149 @@
+//! Decides which silent disks are expected back, because their host probably reboots.
+//!
+//! An absence begins when all disks of a host are silent, if it has several or has announced a shutdown. Its disks are awaited until
+//! each has returned or has failed, or the delay is used up. Absences within an hour add up, so that a host which keeps crashing gets
+//! its copies replaced. A new leader starts counting again.
+
+use crate::id::NodeId;
+use crate::model::Health;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+/// An absence counts against the delay for this long after its end.
+const REMEMBERED: Duration = Duration::from_secs(3600);
+
+/// What the leader knows about a storage node.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskPresence {
+    /// The node.
+    pub node: NodeId,
+    /// The id of its host.
+    pub host: u64,
+    /// Its health.
+    pub health: Health,
+    /// True if the service of its host has found that its disk has failed.
+    pub has_failed: bool,
+    /// True if that service has announced a shutdown.
+    pub is_stopping: bool,
+}
+
+/// The absences of all hosts. Times are durations since any fixed moment.
+#[derive(Clone, Debug, Default)]
+pub struct HostAbsences {
+    hosts: BTreeMap<u64, Absences>,
+    /// The nodes that are expected back, and for how much longer.
+    awaited: BTreeMap<NodeId, Duration>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Absences {
+    ended: Vec<Range<Duration>>,
+    /// When the present absence began, and its disks that have not returned.
+    present: Option<(Duration, BTreeSet<NodeId>)>,
+}
+
+impl HostAbsences {
+    /// Takes in the state of all storage nodes. To be called about once per second.
+    pub fn update(&mut self, mut disks: Vec<DiskPresence>, delay: Duration, now: Duration) {
+        disks.sort_by_key(|disk| disk.host);
+        let mut before = std::mem::take(self).hosts;
+        for disks in disks.chunk_by(|one, other| one.host == other.host) {
+            let mut absences = before.remove(&disks[0].host).unwrap_or_default();
+            let left = absences.update(disks, delay, now);
+            let missing = absences.present.iter().flat_map(|(_, missing)| missing).filter(|_| !left.is_zero());
+            self.awaited.extend(missing.map(|node| (*node, left)));
+            self.hosts.insert(disks[0].host, absences);
+        }
+    }
+
+    /// Returns for how much longer a silent node is expected back, if it is.
+    #[must_use]
+    pub fn awaited_for(&self, node: NodeId) -> Option<Duration> {
+        self.awaited.get(&node).copied()
+    }
+}
+
+impl Absences {
+    /// Returns what is left of the delay.
+    fn update(&mut self, disks: &[DiskPresence], delay: Duration, now: Duration) -> Duration {
+        let is_silent = |disk: &DiskPresence| matches!(disk.health, Health::Suspect | Health::Dead);
+        let is_away = disks.iter().all(is_silent) && (disks.len() > 1 || disks[0].is_stopping);
+        if is_away {
+            // A disk that was dead before has nothing to do with this absence.
+            let (_, missing) = self.present.get_or_insert((now, BTreeSet::new()));
+            missing.extend(disks.iter().filter(|disk| disk.health == Health::Suspect).map(|disk| disk.node));
+        }
+        self.ended.retain(|absence| now < absence.end + REMEMBERED);
+        let Some((since, missing)) = &mut self.present else { return delay };
+        missing.retain(|node| disks.iter().any(|disk| disk.node == *node && is_silent(disk) && !disk.has_failed));
+        let earlier: Duration = self.ended.iter().map(|absence| absence.end - absence.start).sum();
+        let left = delay.saturating_sub(earlier + now.saturating_sub(*since));
+        if !is_away && (missing.is_empty() || left.is_zero()) {
+            self.ended.push(*since..now);
+            self.present = None;
+        }
+        left
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Health::{Alive, Dead, Suspect};
+
+    /// Applies the health of the disks of one host at a minute, and returns the minutes for which each is awaited.
+    fn at<const N: usize>(absences: &mut HostAbsences, minute: u64, health: [Health; N]) -> [Option<u64>; N] {
+        with(absences, minute, health, |disk| disk)
+    }
+
+    fn with<const N: usize>(
+        absences: &mut HostAbsences,
+        minute: u64,
+        health: [Health; N],
+        change: fn(DiskPresence) -> DiskPresence,
+    ) -> [Option<u64>; N] {
+        let disk = |(node, health)| DiskPresence {
+            node: NodeId(node),
+            host: 7,
+            health,
+            has_failed: false,
+            is_stopping: false,
+        };
+        absences.update(
+            (0..).zip(health).map(disk).map(change).collect(),
+            Duration::from_secs(600),
+            Duration::from_secs(60 * minute),
+        );
+        std::array::from_fn(|node| absences.awaited_for(NodeId(node as u64)).map(|left| left.as_secs() / 60))
+    }
+
+    #[test]
+    fn disks_are_awaited_until_the_last_has_returned_and_absences_add_up() {
+        let absences = &mut HostAbsences::default();
+        assert_eq!(at(absences, 0, [Suspect, Suspect]), [Some(10); 2]);
+        assert_eq!(at(absences, 3, [Alive, Dead]), [None, Some(7)]);
+        assert_eq!(at(absences, 4, [Alive, Alive]), [None; 2]);
+        assert_eq!(at(absences, 30, [Suspect, Suspect]), [Some(6); 2]);
+        assert_eq!(at(absences, 36, [Dead, Dead]), [None; 2]);
+        assert_eq!(at(absences, 200, [Dead, Dead]), [None; 2]);
+        at(absences, 201, [Alive, Alive]);
+        assert_eq!(at(absences, 262, [Suspect, Suspect]), [Some(10); 2]);
+    }
+
+    #[test]
+    fn one_silent_disk_is_awaited_only_after_an_announcement() {
+        assert_eq!(at(&mut HostAbsences::default(), 0, [Suspect, Alive]), [None; 2]);
+        assert_eq!(at(&mut HostAbsences::default(), 0, [Suspect]), [None]);
+        let announced = |disk| DiskPresence { is_stopping: true, ..disk };
+        assert_eq!(with(&mut HostAbsences::default(), 0, [Suspect], announced), [Some(10)]);
+    }
+
+    #[test]
+    fn a_disk_that_has_failed_or_was_dead_before_is_not_awaited() {
+        let absences = &mut HostAbsences::default();
+        assert_eq!(at(absences, 0, [Dead, Suspect, Suspect]), [None, Some(10), Some(10)]);
+        let failed = |disk: DiskPresence| DiskPresence { has_failed: disk.node == NodeId(1), ..disk };
+        assert_eq!(with(absences, 1, [Dead; 3], failed), [None, None, Some(9)]);
+    }
+}

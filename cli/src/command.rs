@@ -3,12 +3,10 @@
 pub mod bandwidth;
 pub mod build;
 pub mod client_file;
-pub mod cluster_name;
 pub mod confirmation;
 pub mod connect;
 pub mod descent;
 pub mod exit;
-pub mod location;
 pub mod machine_options;
 pub mod many_files;
 pub mod name_argument;

@@ -7,9 +7,9 @@
 //! (`dfs-nodes` and the crates below it).
 
 mod command;
-#[cfg(test)]
-mod json_manual;
 mod local;
+#[cfg(test)]
+mod tests;
 mod verb;
 mod view;
 
@@ -58,7 +58,7 @@ fn run() -> u8 {
         Ok(()) => 0,
         Err(failure) => {
             for line in pasted_invitation::hide(&output::failure_text(&failure)).lines() {
-                output::note(format_args!("{}{line}", view::logging::error_prefix()));
+                output::note(format_args!("{}{line}", dfs_nodes::logging::error_prefix()));
             }
             exit::code(failure.kind)
         }

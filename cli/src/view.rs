@@ -3,7 +3,6 @@
 pub mod json;
 pub mod keyboard;
 pub mod leaderless;
-pub mod logging;
 pub mod node_report;
 pub mod output;
 pub mod progress;

@@ -4,6 +4,7 @@ mod credential;
 mod keeper;
 mod node_choice;
 mod node_report;
+mod precaution;
 mod retirement;
 mod revocation;
 mod upgrade;

@@ -94,7 +94,6 @@ pub fn no_report(name: &str) -> NodeReport {
 pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
         host: Default::default(),
-
         address: address(node),
         leads,
         term: 1,
@@ -110,7 +109,6 @@ pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> Metadata
 pub fn storage_node(node: u64) -> StorageNodeInfo {
     StorageNodeInfo {
         disk: Default::default(),
-
         location: Default::default(),
         address: address(node),
         incarnation: Incarnation(4),
@@ -130,7 +128,6 @@ pub fn summary() -> ClusterSummary {
     let at = |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
     let silent = MetadataNodeInfo {
         host: Default::default(),
-
         address: at(3, 7003),
         leads: false,
         term: 3,
@@ -149,7 +146,6 @@ pub fn summary() -> ClusterSummary {
     };
     let dead = UnhealthyNode {
         is_explained: Default::default(),
-
         unreachable: None,
         mode: NodeMode::Active,
         address: at(2, 7102),
@@ -161,7 +157,6 @@ pub fn summary() -> ClusterSummary {
     };
     let full = UnhealthyNode {
         is_explained: Default::default(),
-
         unreachable: None,
         mode: NodeMode::Active,
         address: at(4, 7104),
@@ -175,7 +170,6 @@ pub fn summary() -> ClusterSummary {
         disks: Default::default(),
         excused_members: Default::default(),
         gateways: Default::default(),
-
         level: Default::default(),
         domains: Default::default(),
         cluster: ClusterId(1),

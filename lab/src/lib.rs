@@ -5,6 +5,7 @@
 pub mod bench;
 pub mod certificate;
 pub mod chaos;
+pub mod client_file;
 pub mod demo;
 pub mod launcher;
 pub mod s3;

@@ -2,9 +2,12 @@
 
 use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
+use crate::Notes;
+use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, describe};
@@ -71,6 +74,42 @@ impl RecoveryKey {
     /// Creates a client with the rights of an administrator.
     pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
         Ok(Client::new(world, self.admin_identity(world, name, key)?, seeds, ClientSettings::default())?)
+    }
+
+    /// Makes an administrator of the running cluster at `seeds`, and writes its client file `path`. `machine` is where the directory of this
+    /// machine would be. Only the expired file of the same administrator is replaced.
+    pub async fn create_admin(
+        &self,
+        world: &World,
+        name: &str,
+        seeds: Vec<HostAddress>,
+        (path, machine): (&Path, &Path),
+        notes: Notes,
+    ) -> Result<Identity, Failure> {
+        let earlier = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
+        let is_obsolete = earlier.is_some_and(|earlier| {
+            earlier.root() == self.root() && earlier.peer().name == name && earlier.expires() <= world.wall_clock.now()
+        });
+        if path.symlink_metadata().is_ok() && !is_obsolete {
+            return Err(crate::client_file::exists(path));
+        }
+        let key = OwnKey::generate(world);
+        let client = self.admin(world, name, key, seeds.clone())?;
+        let leadership = client.admin().who_leads().await.map_err(|error| match error {
+            ClientError::Refused(Refusal::Revoked) => {
+                ClientError::Refused(Refusal::UserRemoved { user: name.to_owned() })
+            }
+            error => error,
+        });
+        if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
+            // The renewal lists the key, also while other requests wait after a recovery. `close` tries it again.
+            drop(client.joining().renew().await);
+            crate::client_file::record_host(&client, machine, cluster.id, notes).await;
+        }
+        client.close().await;
+        let cluster = leadership?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
+        crate::client_file::write(path, cluster, seeds, client.joining().credentials(), key)?;
+        Ok(client.joining().credentials().clone())
     }
 
     /// Signs the certificate of an administrator.

@@ -9,6 +9,7 @@
 pub mod environment;
 pub mod fault;
 mod gateway;
+pub mod logging;
 mod metrics;
 pub mod node;
 mod parts;

@@ -11,6 +11,7 @@ mod error;
 mod gateway;
 mod layer;
 mod log_filter;
+mod members;
 mod value;
 
 pub use dfs_engine::key_value::fjall::CACHE_DEFAULT;
@@ -18,6 +19,7 @@ pub use error::{Origin, SettingsError};
 pub use gateway::GatewaySettings;
 pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;
+pub use members::{InvalidMembers, Members};
 
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::location::Location;

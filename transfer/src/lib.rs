@@ -11,6 +11,7 @@ mod entry;
 mod exclusion;
 mod local;
 mod observer;
+pub mod operand;
 mod overlap;
 mod plan;
 mod relay;

@@ -5,21 +5,14 @@
 use crate::command::connect::ClusterArgs;
 use crate::view::output::NOTES;
 use clap::Args;
-use dfs_client::cluster::{ClusterFile, Pem};
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::rfc3339;
-use dfs_client::{Client, ClientError, local_file};
-use dfs_core::id::{ClusterId, Role};
+use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::Failure;
+use dfs_client::{Client, ClientError};
+use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::KeyHolder;
-use dfs_lab::certificate::{CertificateDirectory, DAY};
-use dfs_transport::identity::IdentityPart;
+use dfs_lab::client_file::{ClientFileRequest, PreparedClientFile};
 use dfs_transport::world::World;
-use rustix::fs::{Access, access};
-use schemars::JsonSchema;
-use serde::Serialize;
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The options of commands that issue a client file.
 #[derive(Args, Clone, Debug)]
@@ -35,25 +28,11 @@ pub struct ClientFileArgs {
     ca_dir: Option<PathBuf>,
 }
 
-/// A client file that is not written yet.
-#[derive(Debug)]
-pub struct PreparedClientFile {
-    file: ClusterFile,
-    directory: CertificateDirectory,
-}
-
-/// A client file that was written.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct IssuedClientFile {
-    /// Path of the client file.
-    pub path: String,
-    /// The id of its key, for `certs revoke`.
-    pub key: String,
-    /// When its certificate expires, as in RFC 3339.
-    pub expires: String,
-}
-
 impl ClientFileArgs {
+    pub fn request(&self) -> ClientFileRequest {
+        ClientFileRequest { output: self.output.clone(), days: self.days, ca_dir: self.ca_dir.clone(), notes: NOTES }
+    }
+
     /// Returns true if a path was given for the client file or the authority.
     pub fn names_a_file(&self) -> bool {
         self.output.is_some() || self.ca_dir.is_some()
@@ -73,100 +52,18 @@ impl ClientFileArgs {
     ) -> Result<PreparedClientFile, Failure> {
         let id = client.admin().who_leads().await?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
         let own = ClusterFile::find(&cluster.path()?).map_err(ClientError::from)?;
-        self.prepare_from(world, own, id, role, name)
+        self.request().prepare(world, own, id, role, name)
     }
-
-    /// Takes the addresses and the authority from `own`, the cluster file of the admin.
-    fn prepare_from(
-        &self,
-        world: &World,
-        own: ClusterFile,
-        cluster: ClusterId,
-        role: Role,
-        name: &str,
-    ) -> Result<PreparedClientFile, Failure> {
-        let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&own)) else {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                "a client file needs the key of the authority, which was not found",
-            )
-            .hint("name the directory with ca.pem and ca.key with --ca-dir"));
-        };
-        let directory = CertificateDirectory::new(&ca_dir, NOTES);
-        let authority = directory.valid_authority(world)?;
-        let ca = own.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
-        if !authority.has_issued(&own.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?) {
-            let message = format!("the authority in {} is not that of this cluster", ca_dir.display());
-            return Err(Failure::new(FailureKind::Usage, message).hint("choose another directory with --ca-dir"));
-        }
-        // The authority checks the name before it becomes part of a path.
-        let issued = authority.issue(role, name, DAY * self.days, world.wall_clock.now());
-        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
-        let path = self.output.clone().unwrap_or_else(|| format!("{name}.toml").into());
-        check_free(&path)?;
-        check_writable(&ca_dir)?;
-        let (ca, certificate, key) = (Pem::Text(ca), Pem::Text(issued.certificate_pem), Pem::Text(issued.key_pem));
-        let file = ClusterFile { path, cluster: Some(cluster), addresses: own.addresses, ca, certificate, key };
-        Ok(PreparedClientFile { file, directory })
-    }
-}
-
-impl PreparedClientFile {
-    /// Lets the cluster list the key with its maker, and writes the client file.
-    pub async fn issue(self, client: &Client) -> Result<IssuedClientFile, Failure> {
-        let identity = self.file.identity().map_err(ClientError::from)?;
-        let holder = KeyHolder { role: identity.peer().role, name: identity.peer().name.clone(), host: None };
-        client.admin().admit_key(identity.key_id(), Some(holder)).await?;
-        self.write()
-    }
-
-    /// Writes the client file with mode 0600. The directory of the authority keeps its certificate, but not its key.
-    pub fn write(self) -> Result<IssuedClientFile, Failure> {
-        let PreparedClientFile { file, directory } = self;
-        let summary = directory.keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
-        let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
-        let text = format!(
-            "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
-             # Use it with `dfs-cli … --cluster FILE`, or give it a name with `dfs-cli cluster add NAME FILE`.\n{values}",
-            summary.name, summary.key
-        );
-        local_file::replace(&file.path, text.as_bytes(), 0o600)?;
-        let (path, key) = (file.path.display().to_string(), summary.key.to_string());
-        Ok(IssuedClientFile { path, key, expires: rfc3339(summary.not_after) })
-    }
-}
-
-impl fmt::Display for IssuedClientFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let IssuedClientFile { path, key, expires } = self;
-        let day = expires.split('T').next().unwrap_or_default();
-        writeln!(f, "created {path} with key {key}, valid until {day}")?;
-        writeln!(f, "hand it over in private; it is used with --cluster {path}")
-    }
-}
-
-/// Returns the directory of the authority's certificate, if the key of the authority is there too.
-pub fn authority_directory(file: &ClusterFile) -> Option<PathBuf> {
-    let Pem::File(ca) = &file.ca else { return None };
-    ca.with_file_name("ca.key").exists().then(|| local_file::directory_of(ca).to_owned())
-}
-
-fn check_free(path: &Path) -> Result<(), Failure> {
-    if path.symlink_metadata().is_ok() {
-        return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
-            .hint("choose another file with --output"));
-    }
-    check_writable(local_file::directory_of(path))
-}
-
-fn check_writable(directory: &Path) -> Result<(), Failure> {
-    access(directory, Access::WRITE_OK).map_err(|cause| Failure::local_file("write to", directory, &cause.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
+    use dfs_core::id::ClusterId;
+    use dfs_lab::certificate::CertificateDirectory;
     use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
 
     #[tokio::test]
     async fn a_client_file_is_private_and_complete_and_nothing_is_written_before_all_checks() {
@@ -180,7 +77,7 @@ mod tests {
         let (own, path) = (ClusterFile::find(home.path()).unwrap(), other.path().join("alice.toml"));
         let prepare = |output: &Path, ca_dir: Option<&Path>, name| {
             let arguments = ClientFileArgs { output: Some(output.into()), days: 1, ca_dir: ca_dir.map(Into::into) };
-            arguments.prepare_from(&world, own.clone(), ClusterId(7), Role::Client, name)
+            arguments.request().prepare(&world, own.clone(), ClusterId(7), Role::Client, name)
         };
         assert_eq!(prepare(&path, Some(other.path()), "alice").unwrap_err().kind, FailureKind::Usage);
         assert_eq!(prepare(&path, None, "../alice").unwrap_err().kind, FailureKind::Usage);

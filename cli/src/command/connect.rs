@@ -1,12 +1,12 @@
 //! Finds the cluster that a command should use, and creates a client for it.
 
-use crate::command::cluster_name::ClusterName;
 use crate::command::machine_options::MachineArgs;
 use crate::command::own_client_file;
-use crate::local::base_directory::local_cluster;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
+use dfs_client::naming::base_directory::local_cluster;
+use dfs_client::naming::cluster_name::ClusterName;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings};
 use dfs_machine::directory::HOST;

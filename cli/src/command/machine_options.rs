@@ -1,11 +1,9 @@
 //! The options of the commands that work on this machine.
 
 use crate::command::build;
-use crate::view::output::NOTES;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_core::unit::ByteCount;
-use dfs_machine::Program;
 use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory};
 use dfs_machine::enrolment::{HostOptions, Waivers, domain_name};
 use std::net::IpAddr;

@@ -1,10 +1,10 @@
 //! Where `init`, `join` and `certs admin` write the client file for the user who runs them.
 
-use crate::local::base_directory::{BaseDirectory, local_cluster};
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
+use dfs_client::naming::base_directory::{BaseDirectory, local_cluster};
 use dfs_transport::identity::Identity;
 use std::path::{Path, PathBuf};
 

@@ -1,9 +1,9 @@
 //! The `dfs-cli` command line: name, version, help and commands.
 
-use crate::command::cluster_name::ClusterName;
 use crate::verb::{Verb, help};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser};
+use dfs_client::naming::cluster_name::ClusterName;
 use std::ffi::OsString;
 
 /// A fault-tolerant distributed file system.

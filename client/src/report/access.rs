@@ -87,3 +87,17 @@ impl From<Grant> for GrantReport {
         GrantReport { directory: name.or_root(), kind, name: principal.name().to_owned(), rights }
     }
 }
+
+/// The user of a client file.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct WhoamiReport {
+    /// The name, the groups and the grants.
+    #[serde(flatten)]
+    pub rights: UserRightsReport,
+    /// True if the certificate has the role `admin`, which needs no grant.
+    pub admin: bool,
+    /// The id of the key, for `certs revoke`.
+    pub key: String,
+    /// When the certificate expires, as in RFC 3339.
+    pub certificate_expires: String,
+}

@@ -1,6 +1,7 @@
 //! The report about a credential.
 
 use super::timestamp::rfc3339;
+use dfs_core::wire::metadata::InvitationInfo;
 use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -62,6 +63,45 @@ impl From<&CredentialInfo> for CredentialReport {
             maker_key,
             made,
             host: info.host.clone(),
+        }
+    }
+}
+
+/// An invitation, without its secret.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct InvitationReport {
+    /// Its id, for `invite revoke`.
+    pub id: String,
+    /// What it is for, such as `storage` or `user alice`.
+    pub role: String,
+    /// `open`, `used up` or `revoked`.
+    pub state: &'static str,
+    /// How often it was used.
+    pub used: u32,
+    /// How often it can be used.
+    pub uses: u32,
+    /// When it expires, as in RFC 3339.
+    pub expires: String,
+    /// The administrator who has made it.
+    pub by: String,
+}
+
+impl From<&InvitationInfo> for InvitationReport {
+    fn from(info: &InvitationInfo) -> InvitationReport {
+        let InvitationInfo { key, role, uses, used, expires, by, is_revoked, .. } = info.clone();
+        let state = match (is_revoked, used < uses) {
+            (true, _) => "revoked",
+            (false, true) => "open",
+            (false, false) => "used up",
+        };
+        InvitationReport {
+            id: key.to_string(),
+            role: role.to_string(),
+            state,
+            used,
+            uses,
+            expires: rfc3339(expires),
+            by,
         }
     }
 }

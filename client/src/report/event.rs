@@ -208,3 +208,9 @@ fn sentence(decision: &Decision) -> String {
         }
     }
 }
+
+/// Returns the line of an event for people.
+pub fn event_line(number: u64, event: &Event) -> String {
+    let EventReport { kind, text, .. } = EventReport::new(number, event);
+    format!("{}  {kind:<9}  {text}", super::moment::utc(event.at))
+}

@@ -32,3 +32,17 @@ impl From<KeeperRole> for KeeperReport {
         }
     }
 }
+
+/// One line of the output of `give-up`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GiveUpReport {
+    /// The whole name.
+    pub name: String,
+    /// The keeper.
+    #[serde(flatten)]
+    pub keeper: KeeperReport,
+    /// Number of its chunks without a live replica.
+    pub unavailable_chunks: u64,
+    /// What has become of it: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
+    pub result: Option<&'static str>,
+}

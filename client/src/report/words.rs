@@ -8,6 +8,7 @@ use dfs_core::repair::RepairSummary;
 use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::GatewayInfo;
+use dfs_core::wire::metadata::StorageLoad;
 use dfs_core::wire::metadata::{
     ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
 };
@@ -186,4 +187,22 @@ pub fn speed_summary(bytes: u64, took: Duration) -> String {
 /// Returns the rate of a transfer in bytes per second.
 pub fn per_second(bytes: u64, took: Duration) -> u64 {
     u64::try_from(u128::from(bytes) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX)
+}
+
+/// Returns the part of a node's room for chunks that is used.
+pub fn fill(load: &StorageLoad) -> String {
+    format!(
+        "{:.1} %",
+        100.0 * load.chunk_bytes as f64 / load.chunk_bytes.saturating_add(load.available_bytes).max(1) as f64
+    )
+}
+
+/// Shows a value, or a question mark.
+pub fn or_unknown<T: ToString>(value: Option<T>) -> String {
+    value.map_or("?".to_owned(), |value| value.to_string())
+}
+
+/// Shows the time since a contact.
+pub fn ago(silent_ms: Option<u64>) -> String {
+    or_unknown(silent_ms.map(|ms| format!("{} ago", span_ms(ms))))
 }

@@ -15,7 +15,6 @@ use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
 use dfs_machine::local;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// The paths of all files in the directory of a local cluster.

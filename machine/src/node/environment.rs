@@ -3,7 +3,9 @@
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::build::Build;
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
+use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_nodes::{Environment, EnvironmentError, Node};
+use std::path::Path;
 
 /// Opens the identity, the data directory and the metrics port of a node.
 pub fn open(settings: &NodeSettings, build: Build) -> Result<Environment, Failure> {
@@ -38,4 +40,22 @@ fn unusable(error: EnvironmentError) -> Failure {
         EnvironmentError::Metrics { .. } => FailureKind::Other,
     };
     Failure::new(kind, error)
+}
+
+/// Reads the settings of a node outside the service with `parse`: from a file, the environment of this process, and options.
+pub fn load_settings<T>(
+    config: Option<&Path>,
+    flags: Vec<(&'static str, String)>,
+    parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
+) -> Result<T, Failure> {
+    let text = match config {
+        Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
+        None => String::new(),
+    };
+    let file = config.map(|path| SettingsFile { path, text: &text });
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .collect();
+    let sources = Sources { file, environment, flags };
+    parse(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
 }

@@ -2,12 +2,13 @@
 
 use super::{grant_table, principal_name};
 use crate::command::connect::ClusterArgs;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use clap::Args;
 use clap::builder::TypedValueParser;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GrantReport;
 use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;

@@ -1,7 +1,7 @@
 //! `users`: adds, changes, shows and removes users, and issues their client files.
 
 use super::{bucket_limit, grant_table, names, principal_name};
-use crate::command::client_file::{ClientFileArgs, IssuedClientFile};
+use crate::command::client_file::ClientFileArgs;
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
@@ -21,6 +21,7 @@ use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{HOMES, Home, InvitedRole, LimitChange, Quota};
+use dfs_lab::client_file::IssuedClientFile;
 
 /// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
 const BYTES_PER_FILE: u64 = 16 * 1024;

@@ -8,9 +8,7 @@ use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
-use dfs_client::report::{UserReport, UserRightsReport, rfc3339};
-use schemars::JsonSchema;
-use serde::Serialize;
+use dfs_client::report::{UserReport, UserRightsReport, WhoamiReport, rfc3339};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,20 +23,6 @@ pub struct WhoamiArgs {
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
-}
-
-/// The user of a client file.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct WhoamiReport {
-    /// The name, the groups and the grants.
-    #[serde(flatten)]
-    rights: UserRightsReport,
-    /// True if the certificate has the role `admin`, which needs no grant.
-    admin: bool,
-    /// The id of the key, for `certs revoke`.
-    key: String,
-    /// When the certificate expires, as in RFC 3339.
-    certificate_expires: String,
 }
 
 impl WhoamiArgs {

@@ -3,16 +3,14 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
 use crate::verb::file::du::keepers;
-use crate::verb::file::du::keepers::KeeperUsageReport;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
 use dfs_client::failure::Failure;
+use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_core::id::InodeId;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{ClusterSummary, FileTarget, KeeperNames};
-use schemars::JsonSchema;
-use serde::Serialize;
+use dfs_core::wire::metadata::{FileTarget, KeeperNames};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -41,56 +39,6 @@ pub struct DfArgs {
     _help: Option<bool>,
 }
 
-/// The output of `df`.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct SpaceReport {
-    /// The space for files with the default number of copies.
-    usable: SpaceFigures,
-    /// The file systems of the storage nodes that are alive.
-    disks: SpaceFigures,
-    /// The default number of copies.
-    replication: u8,
-    /// Number of files.
-    files: u64,
-    /// Their total size with that of older versions and parts, without copies.
-    file_bytes: u64,
-    /// Total size of the deleted and replaced files that can be restored.
-    restorable_bytes: u64,
-    /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
-    keepers: Option<Vec<KeeperUsageReport>>,
-}
-
-/// An amount of space.
-#[derive(Debug, Serialize, JsonSchema)]
-struct SpaceFigures {
-    /// Used and free space together.
-    total_bytes: u64,
-    /// Space that is not available any more.
-    used_bytes: u64,
-    /// Space that is available.
-    free_bytes: u64,
-}
-
-impl SpaceFigures {
-    fn new(total_bytes: u64, free_bytes: u64) -> SpaceFigures {
-        SpaceFigures { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes), free_bytes }
-    }
-}
-
-impl From<ClusterSummary> for SpaceReport {
-    fn from(summary: ClusterSummary) -> SpaceReport {
-        SpaceReport {
-            usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
-            disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
-            replication: summary.replication,
-            files: summary.files,
-            file_bytes: summary.file_bytes,
-            restorable_bytes: summary.restorable_bytes,
-            keepers: None,
-        }
-    }
-}
-
 impl DfArgs {
     pub fn run(self) -> Result<(), Failure> {
         let report: SpaceReport = run_with_client(
@@ -99,7 +47,8 @@ impl DfArgs {
                 let mut report = SpaceReport::from(client.admin().status().await?);
                 if self.keepers {
                     let files = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
-                    report.keepers = Some(keepers::sum_up(client.tree(), KeeperNames::default(), &files).await?);
+                    report.keepers =
+                        Some(dfs_client::report::keeper_usage(client.tree(), KeeperNames::default(), &files).await?);
                 }
                 Ok(report)
             },
@@ -125,6 +74,7 @@ fn text(report: &SpaceReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::report::SpaceReport;
 
     #[test]
     fn the_space_for_files_comes_first() {

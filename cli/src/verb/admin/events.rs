@@ -9,9 +9,6 @@ use clap::Args;
 use dfs_client::ErrorKind;
 use dfs_client::failure::Failure;
 use dfs_client::report::EventReport;
-use dfs_client::report::moment::utc;
-use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::Event;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -63,7 +60,7 @@ impl EventsArgs {
                             if self.json {
                                 json::line(&EventReport::new(*number, event))
                             } else {
-                                line(*number, event)
+                                dfs_client::report::event_line(*number, event)
                             } + "\n",
                         )?;
                     }
@@ -76,12 +73,6 @@ impl EventsArgs {
             },
         )
     }
-}
-
-/// Formats the event with this number for people.
-pub fn line(number: u64, event: &Event) -> String {
-    let EventReport { kind, text, .. } = EventReport::new(number, event);
-    format!("{}  {kind:<9}  {text}", utc(event.at))
 }
 
 #[cfg(test)]

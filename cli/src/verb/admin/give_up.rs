@@ -3,18 +3,17 @@
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::KeeperReport;
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::report::GiveUpReport;
 use dfs_client::{Client, FileName, LostKeeper};
 use dfs_core::wire::metadata::{Keeper, KeeperFate, KeeperRole, ObjectVersion};
 use dfs_transport::world::World;
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Maximum number of keepers that one search finds. The command searches again when it has given them up.
@@ -65,19 +64,6 @@ struct Target {
     /// Everything that has lost a chunk
     #[arg(long)]
     all: bool,
-}
-
-/// One line of the output of `give-up`.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct GiveUpReport {
-    /// The whole name.
-    name: String,
-    #[serde(flatten)]
-    keeper: KeeperReport,
-    /// Number of its chunks without a live replica.
-    unavailable_chunks: u64,
-    /// What has become of it: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
-    result: Option<&'static str>,
 }
 
 impl GiveUpArgs {

@@ -1,6 +1,5 @@
 //! `nodes`: shows the state of all nodes, or one node in detail.
 
-mod detail;
 pub mod mode;
 
 use crate::command::connect::ClusterArgs;
@@ -9,10 +8,9 @@ use crate::view::leaderless;
 use crate::view::output::show;
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use detail::Detail;
 use dfs_client::failure::Failure;
-use dfs_client::report::moment::span_ms;
-use dfs_client::report::{NodesReport, words};
+use dfs_client::report::words::{ago, or_unknown};
+use dfs_client::report::{NodeDetail, NodesReport, words};
 use dfs_client::{ClusterNodes, Leaderless, MemberDescriptions};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
@@ -71,22 +69,14 @@ impl NodesArgs {
                     }
                 };
                 if let Some(choice) = &self.node {
-                    let detail = Detail::fetch(client, &nodes, client.admin().resolve(choice).await?).await?;
-                    return show(self.json, || detail.report(), || detail.screen());
+                    let detail = NodeDetail::fetch(client, &nodes, client.admin().resolve(choice).await?).await?;
+                    return show(self.json, || detail.report(), || crate::view::table::labelled(detail.lines()));
                 }
                 let members = client.admin().describe_members(&nodes.metadata).await;
                 show(self.json, || NodesReport::new(&nodes, &members), || tables(&nodes, &members))
             },
         )
     }
-}
-
-fn or_unknown<T: ToString>(value: Option<T>) -> String {
-    value.map_or("?".to_owned(), |value| value.to_string())
-}
-
-fn ago(silent_ms: Option<u64>) -> String {
-    or_unknown(silent_ms.map(|ms| format!("{} ago", span_ms(ms))))
 }
 
 fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {

@@ -11,7 +11,6 @@ use dfs_client::report::words;
 use dfs_core::id::NodeName;
 use dfs_core::repair::BalanceState;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::StorageLoad;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -47,7 +46,7 @@ impl RebalanceArgs {
                 for node in client.admin().nodes().await?.storage {
                     let Some(load) = node.load else { continue };
                     let (name, state) = (NodeName::storage(node.address.node), words::storage_state(&node));
-                    table.row([&name, &words::place(&node), &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
+                    table.row([&name, &words::place(&node), &state, &ByteCount(load.chunk_bytes), &words::fill(&load)]);
                 }
                 print(table)
             },
@@ -79,12 +78,4 @@ async fn follow(client: &Client) -> Result<(), Failure> {
             };
         }
     }
-}
-
-/// Returns the part of a node's room for chunks that is used.
-pub fn fill(load: &StorageLoad) -> String {
-    format!(
-        "{:.1} %",
-        100.0 * load.chunk_bytes as f64 / load.chunk_bytes.saturating_add(load.available_bytes).max(1) as f64
-    )
 }

@@ -81,7 +81,7 @@ impl SettingsArgs {
                         if let Some(copies) =
                             changes.iter().find(|change| change.key == SettingKey::Replication && !force)
                         {
-                            crate::verb::file::replication::check_zones(client, copies.value).await?;
+                            client.admin().check_zones(copies.value).await?;
                         }
                         let settings = client.admin().change_settings(changes.clone()).await?;
                         for SettingChange { key, .. } in changes.iter().filter(|_| !quiet) {

@@ -1,10 +1,10 @@
 //! `status`: shows the verdict on the cluster, its problems with what to do, and its figures.
 
 mod check;
-mod figures;
 mod verdict;
 
-pub use figures::{condition, repair};
+use crate::view::table::labelled;
+use dfs_client::report::figures;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -131,7 +131,7 @@ impl Status {
     fn screen(&self) -> String {
         let verdict = verdict::screen(&self.diagnosis);
         match &self.known {
-            ClusterState::Led { summary, listen_ms } => verdict + "\n" + &figures::screen(summary, *listen_ms),
+            ClusterState::Led { summary, listen_ms } => verdict + "\n" + &labelled(figures::all(summary, *listen_ms)),
             ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
             ClusterState::Unreachable(_) => verdict,
         }

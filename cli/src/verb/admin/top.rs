@@ -2,7 +2,6 @@
 
 mod screen;
 
-use super::status;
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::keyboard::Keyboard;
@@ -150,7 +149,10 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, Cli
                 ByteCount(summary.available_bytes)
             ),
         ),
-        ("repair", status::repair(&summary.repair, summary.pending_copies, settings.dead_after_ms)),
+        (
+            "repair",
+            dfs_client::report::figures::repair(&summary.repair, summary.pending_copies, settings.dead_after_ms),
+        ),
         ("balance", words::balance_progress(&summary.repair)),
         ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
     ]);

@@ -1,35 +1,18 @@
 //! `why`: explains the state of a file, a chunk or a storage node.
 
-pub mod report;
-
-use super::{events, nodes, rebalance, status};
+use super::nodes;
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::output::show;
-use crate::view::table::{Table, count};
+use crate::view::table::labelled;
 use clap::Args;
-use dfs_client::NodeChoice;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::moment::span;
-use dfs_client::report::words;
-use dfs_client::{Client, ClientError, FileName};
-use dfs_core::host::HostDisk;
-use dfs_core::id::{BlobNumber, ChunkIndex, NodeName};
-use dfs_core::meta::{CopyChange, ReceiptRecord};
-use dfs_core::repair::ChunkExplanation;
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::membership::CopyReason;
-use dfs_core::wire::metadata::StorageLoad;
-use dfs_core::wire::metadata::{
-    ChunkTotals, ExplainChunks, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
-};
-use report::{ChunkAnswer, WhyReport};
-
-/// Maximum number of receipts, of events and of other keepers that are shown.
-const HISTORY_MAX: usize = 8;
-/// Maximum number of storage nodes that are shown for a chunk.
-const NODES_MAX: usize = 32;
+use dfs_client::report::WhyReport;
+use dfs_client::why::{chunk, file, node};
+use dfs_client::{Client, FileName, NodeChoice};
+use dfs_core::id::{BlobNumber, ChunkIndex};
+use dfs_core::wire::metadata::ExplainChunks;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,7 +39,7 @@ pub struct WhyArgs {
 impl WhyArgs {
     pub fn run(self) -> Result<(), Failure> {
         let answer = run_with_client(|world| self.cluster.client(world), async |_, client| self.answer(client).await)?;
-        show(self.json, || &answer, || answer.text())
+        show(self.json, || &answer, || labelled(answer.lines()))
     }
 
     async fn answer(&self, client: &Client) -> Result<WhyReport, Failure> {
@@ -82,168 +65,4 @@ impl WhyArgs {
         let name = self.name.clone().map_or_else(|| FileName::new(subject), Ok);
         file(client, name.map_err(|why| Failure::new(FailureKind::Usage, why))?).await
     }
-}
-
-async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
-    let mut others = other_keepers(client, &name).await?;
-    let info = match client.tree().stat(name).await {
-        // A key that is deleted can still have older versions.
-        Err(ClientError::NotFound { .. }) if !others.is_empty() => {
-            let (keeper, worst) = others.remove(0);
-            let file = vec![format!("{keeper}; no chunk under this name is in a worse state than this one")];
-            return Ok(WhyReport::File { file, worst: chunk(client, &worst).await?, others: lacking(&others) });
-        }
-        info => info?,
-    };
-    let others = lacking(&others);
-    let ranges = client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
-    let Some(worst) = client.admin().explain(ranges).await? else {
-        let what = if info.size == 0 { "empty" } else { "one hole" };
-        return Ok(WhyReport::FileWithoutChunks {
-            file: vec![format!("{} is {what}, and needs no storage node", info.name)],
-            others,
-        });
-    };
-    let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
-    Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
-}
-
-/// Returns the other keepers of a name that are in the worst state, each with its worst chunk, and the worst first.
-async fn other_keepers(client: &Client, name: &FileName) -> Result<Vec<(Keeper, ChunkExplanation)>, Failure> {
-    let (mut listing, mut found) =
-        (client.tree().keepers(KeeperNames { prefix: name.into(), is_whole: true }), Vec::new());
-    while let Some(listed) = listing.next().await? {
-        let blobs = if listed.may_read { client.tree().kept_blobs(&listed).await? } else { None };
-        let range = |blob: &KeptBlob| {
-            let last = u32::try_from(blob.chunk_size.chunk_count(blob.size).checked_sub(1)?).ok()?;
-            Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
-        };
-        let worst = client.admin().explain(blobs.iter().flatten().filter_map(range).collect()).await?;
-        found.extend(worst.map(|worst| (listed.keeper, worst)));
-        found.sort_by_key(|(_, worst)| worst.rank());
-        found.truncate(HISTORY_MAX);
-    }
-    Ok(found)
-}
-
-fn lacking(keepers: &[(Keeper, ChunkExplanation)]) -> Vec<String> {
-    let lacking = keepers.iter().filter(|(_, worst)| worst.waits.is_some());
-    lacking.map(|(keeper, worst)| format!("{keeper}: {}", live_copies(worst))).collect()
-}
-
-fn live_copies(told: &ChunkExplanation) -> String {
-    format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)
-}
-
-async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
-    let known = client.admin().nodes().await?.storage;
-    let mut table = Table::new([""; 4]).without_heading();
-    for (verdict, id) in told.nodes.iter().take(NODES_MAX) {
-        let Some(node) = known.iter().find(|node| node.address.node == *id) else { continue };
-        table.row([
-            &NodeName::storage(*id),
-            &words::place(node),
-            &words::storage_state(node),
-            &words::verdict_text(*verdict),
-        ]);
-    }
-    let more = match told.nodes.len().saturating_sub(NODES_MAX) {
-        0 => String::new(),
-        more => format!("and {more} more"),
-    };
-    let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index)).await?;
-    let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
-    Ok(ChunkAnswer {
-        chunk: vec![live_copies(told)],
-        keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
-        waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
-        next: vec![words::next_for_chunk(told).to_owned()],
-        nodes: format!("{table}{more}").trim_end().lines().map(str::to_owned).collect(),
-        receipts: if receipts.is_empty() { vec![placed.to_owned()] } else { receipts },
-    })
-}
-
-async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
-    let (info, summary) = (nodes::mode::find(client, name).await?, client.admin().status().await?);
-    let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
-    let state =
-        troubled.map_or_else(|| words::storage_state(&info), |node| status::condition(node, summary.cluster_time));
-    let errors = |load: StorageLoad| count(load.disk_errors, "error", "errors");
-    let disk = info.disk.as_ref().filter(|_| info.disk_fault().is_some()).map(words::disk_failure);
-    let disk =
-        disk.or(info.load.map(|load| format!("{} full; {} since its start", rebalance::fill(&load), errors(load))));
-    let left = client.admin().count_copies(Some(name.id), drop).await?;
-    let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
-    let all = client.admin().events(0).await?;
-    let about_node = all.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
-    let events: Vec<String> = about_node.map(|(number, event)| events::line(*number, event)).collect();
-    Ok(WhyReport::Node {
-        node: vec![format!("{name} in {} is {state}", words::place(&info))],
-        disk: Vec::from_iter(disk),
-        chunks: vec![format!("{chunks} count on it; without it {lacking} lack a copy, and {only} have none")],
-        next: vec![next_for(&info, name, left)],
-        events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
-        receipts: receipts(client, ReceiptFilter::Node(name.id)).await?,
-    })
-}
-
-fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String {
-    match (info.mode, info.health) {
-        _ if let Some(HostDisk { host, disk }) = info.disk.as_ref().filter(|_| info.disk_fault().is_some()) => {
-            match left.unavailable {
-                0 => format!(
-                    "mount a new disk there, and run on {host}: `dfs-cli disks replace {}`",
-                    words::argument(disk.directory.clone())
-                ),
-                _ => "keep the disk, and try to mount it again: it has the only copies of some chunks".to_owned(),
-            }
-        }
-        (NodeMode::Active, Health::Dead) if info.disk.is_some() && left.unavailable == 0 => {
-            format!(
-                "start its host and its service, and see `dfs-cli doctor` there; if the host is lost, run `dfs-cli nodes remove --host {}`",
-                info.location.host
-            )
-        }
-        (_, Health::Dead) if left.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
-        (NodeMode::Maintenance { .. }, Health::Dead) => "start it before its maintenance ends".to_owned(),
-        (NodeMode::Draining, _) if left.under_replicated == 0 => {
-            format!("switch it off, and run `dfs-cli nodes remove {name}`")
-        }
-        (NodeMode::Draining, _) => format!("`dfs-cli drain {name}` shows what the drain waits for"),
-        (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
-        (_, Health::Suspect | Health::Unknown) => "it is used again with its next heartbeat".to_owned(),
-        _ if info.unreachable.is_some() => format!("let other nodes reach {} by UDP", info.address.address),
-        _ if info.load.is_some_and(|load| load.disk_hangs) => "check its disk, which does not respond".to_owned(),
-        _ if info.load.is_some_and(|load| load.refuses_chunks) => "make room on its disk, or see its log".to_owned(),
-        _ if info.slow => "check its disk".to_owned(),
-        _ => "nothing to do".to_owned(),
-    }
-}
-
-async fn receipts(client: &Client, filter: ReceiptFilter) -> Result<Vec<String>, Failure> {
-    let (receipts, now) =
-        (client.admin().receipts(filter, HISTORY_MAX).await?, client.admin().status().await?.cluster_time);
-    let lines =
-        receipts.iter().rev().map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt)));
-    Ok(lines.collect())
-}
-
-fn receipt_text(receipt: &ReceiptRecord) -> String {
-    let (chunk, source) = (receipt.chunk, NodeName::storage(receipt.source));
-    let (target, replaced, reason) = match receipt.change {
-        CopyChange::Missing => return format!("{chunk} was missing on {source}"),
-        CopyChange::Damaged => return format!("{chunk} was damaged on {source}"),
-        CopyChange::Made { target, replaced, reason, .. } => (NodeName::storage(target), replaced, reason),
-    };
-    let old = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
-    let why = match reason {
-        CopyReason::Found => return format!("{chunk} was found on {source} and read back"),
-        CopyReason::NodeDead => format!("{old} was dead"),
-        CopyReason::StoreLost => format!("{old} had lost its disk"),
-        CopyReason::Drain => format!("{old} was draining"),
-        CopyReason::TooFew => "it had too few copies".to_owned(),
-        CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
-        CopyReason::Rebalance => format!("{target} was emptier"),
-    };
-    format!("{chunk} was copied from {source} to {target} and read back, because {why}")
 }

@@ -2,12 +2,12 @@
 //!
 //! If the cluster does not respond, there are no candidates and no error.
 
-use crate::command::cluster_name::{CURRENT_CLUSTER, ClusterName, ClusterNames};
 use crate::command::connect::{ClusterArgs, ClusterChoice};
-use crate::command::remote_path::{RemotePath, split_cluster};
 use crate::command::runtime::run_with_client;
 use clap::{Arg, Command};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter};
+use dfs_client::naming::cluster_name::{CURRENT_CLUSTER, ClusterName, ClusterNames};
+use dfs_client::naming::remote_path::{RemotePath, split_cluster};
 use dfs_client::{FileName, InodeId, NameBytes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::LIST_PAGE_MAX;

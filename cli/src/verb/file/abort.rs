@@ -2,12 +2,13 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
-use crate::command::remote_path::{NameArgs, RemotePath, Selection};
+use crate::command::remote_path::NameArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::{ClientError, Tree};
 use dfs_core::wire::metadata::{ListUploads, UploadList};
 

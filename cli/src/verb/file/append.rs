@@ -3,13 +3,14 @@
 use super::upload;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_interruptible;
 use crate::view::json;
 use crate::view::output::print;
 use crate::view::progress::ProgressDisplay;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::FileReport;
 use dfs_client::{ClientError, Replace, Source, UploadRequest};
 use dfs_core::name::FileName;

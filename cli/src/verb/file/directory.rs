@@ -2,11 +2,12 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
-use crate::command::remote_path::{NameArgs, RemotePath};
+use crate::command::remote_path::NameArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError, World};
 use dfs_core::name::FileName;
 

@@ -1,11 +1,8 @@
 //! `download`: downloads a file or a directory to local files or to standard output.
 
-mod target;
-
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
-use crate::command::remote_path::RemotePath;
 use crate::command::runtime::run_with_client;
 use crate::local::standard_stream::StandardOutput;
 use crate::view::output::{JsonLines, note};
@@ -14,10 +11,12 @@ use crate::view::transfer::{FileResult, TransferTotals, TreeView, note_resuming}
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, DownloadRequest, PARALLEL_DEFAULT, PARALLEL_MAX, Progress};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
+use dfs_transfer::operand::download::{LocalTarget, Operands};
 use dfs_transfer::{
     Goal, Kept, Options, Outcome, SaveObserver, SaveOptions, Saver, Side, Transfer, Transferred, create_directories,
     is_special_file, write_all,
@@ -27,7 +26,6 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use target::{LocalTarget, Operands};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -130,7 +128,11 @@ impl DownloadArgs {
     }
 
     pub fn run(self) -> Result<(), Failure> {
-        let operands = Operands::of(&self)?;
+        let operands = Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), !self.verify_only)?;
+        if operands.is_standard_output() && (self.recursive || self.json) {
+            let flag = if self.json { "--json" } else { "--recursive" };
+            return Err(Failure::new(FailureKind::Usage, format_args!("{flag} cannot be used with --out -")));
+        }
         let kept = Kept::default();
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),

@@ -5,12 +5,13 @@ pub mod keepers;
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::operands::for_each;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
 use dfs_client::failure::Failure;
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::refusal::Refusal;
@@ -80,7 +81,7 @@ impl DuArgs {
                     let usage = tree.usage(path.target()).await?.usage;
                     if self.keepers {
                         let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
-                        let sums = keepers::sum_up(tree, names, &usage).await?;
+                        let sums = dfs_client::report::keeper_usage(tree, names, &usage).await?;
                         return if self.json { print_lines(&sums) } else { print(keepers::table(&sums)) };
                     }
                     walk(tree, selection.text(), usage, self.depth, &mut lines).await

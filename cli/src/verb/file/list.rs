@@ -1,7 +1,7 @@
 //! `list` and `ls`: print files, directories and open (unfinished) uploads. Prints each page as it arrives.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::remote_path::{RemotePath, Selection, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::print;
@@ -9,6 +9,7 @@ use crate::view::table::Table;
 use crate::view::terminal::{Stream, Tone};
 use clap::{ArgAction, Args};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::{
     DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport, UploadListReport, chunk_count,

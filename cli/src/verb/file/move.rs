@@ -2,16 +2,18 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
-use crate::command::operands::{check_distinct, check_target, for_each};
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::operands::for_each;
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::MovedName;
+use dfs_transfer::operand::{check_distinct, check_target};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,13 +3,14 @@
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
-use crate::command::remote_path::{RemotePath, Selection, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::report::PurgeReport;
 use dfs_client::{Client, ClientError, NameBytes, Removal};
 use dfs_core::limit::LIST_PAGE_MAX;

@@ -2,12 +2,13 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgGroup, Args};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::QuotaReport;
 use dfs_client::{ClientError, ErrorKind, FileName, Tree};
 use dfs_core::refusal::Refusal;

@@ -2,15 +2,15 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
-use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{count, counted};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{AppliedReplication, Client, ClientError, FileName, KeptCopies};
 use dfs_core::limit::REPLICATION_MAX;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::KeeperKind;
 use std::cell::Cell;
 
@@ -63,7 +63,7 @@ impl ReplicationArgs {
                     return print(format_args!("{}\n", client.tree().replication(name.clone()).await?.copies));
                 }
                 if let Some(copies) = self.copies.filter(|_| !self.force) {
-                    check_zones(client, copies.into()).await?;
+                    client.admin().check_zones(copies.into()).await?;
                 }
                 let set = match client.tree().set_replication(name.clone(), self.copies).await {
                     // A key that is deleted can still have older versions.
@@ -139,22 +139,4 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
         }
     }
     failure.map_or(Ok(()), Err)
-}
-
-/// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.
-pub async fn check_zones(client: &Client, copies: u64) -> Result<(), Failure> {
-    let status = match client.admin().status().await {
-        // Only observers know the zones.
-        Err(ClientError::Refused(Refusal::NotObserver { .. })) => return Ok(()),
-        status => status?,
-    };
-    let zones = status.domains[0] as u64;
-    if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
-        return Ok(());
-    }
-    Err(Failure::new(
-        FailureKind::Refused,
-        format_args!("{copies} copies cannot be in different zones: there are {zones}"),
-    )
-    .hint("add a zone, or use --force; the failure of one zone then takes several copies of a chunk"))
 }

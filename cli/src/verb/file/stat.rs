@@ -6,7 +6,7 @@ pub mod directory;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
-use crate::command::remote_path::{NameArgs, RemotePath};
+use crate::command::remote_path::NameArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::print;
@@ -14,13 +14,13 @@ use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::Client;
 use dfs_client::failure::Failure;
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
-use dfs_client::report::{FileReport, GroupReport, StatReport, chunk_count, words};
-use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
-use dfs_core::limit::CHUNKS_PER_GROUP;
-use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::{Extent, FileInfo, GroupLocations, ListEntry};
-use std::collections::BTreeSet;
+use dfs_client::report::{
+    FileBlob, FileReport, GroupReport, StatReport, chunk_count, for_each_group, group_text, words,
+};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{FileInfo, ListEntry};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -64,7 +64,7 @@ impl StatArgs {
     }
 
     async fn show_file(&self, client: &Client, file: &FileInfo) -> Result<(), Failure> {
-        let blobs = if self.json || self.chunks { Blob::of(client, file).await? } else { Vec::new() };
+        let blobs = if self.json || self.chunks { FileBlob::of(client, file).await? } else { Vec::new() };
         if !self.json {
             print(heading(file))?;
             return for_each_group(client, file, &blobs, |blob, group, _| print(group_text(blob, group))).await;
@@ -79,56 +79,6 @@ impl StatArgs {
         .await?;
         print("]}\n")
     }
-}
-
-/// Bytes that were uploaded together. A file that was appended to or edited uses several blobs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Blob {
-    number: BlobNumber,
-    size: u64,
-    chunk_size: ChunkSize,
-}
-
-impl Blob {
-    /// Returns the blobs that a file uses, without repetition.
-    async fn of(client: &Client, file: &FileInfo) -> Result<Vec<Blob>, Failure> {
-        let whole = file.blob.map(|number| Blob { number, size: file.size, chunk_size: file.chunk_size });
-        let (mut blobs, mut known) = (Vec::from_iter(whole), BTreeSet::new());
-        if file.extents == 0 {
-            return Ok(blobs);
-        }
-        for Extent { blob: number, blob_size: size, chunk_size, .. } in client.tree().extents(file.revision()).await? {
-            blobs.extend(known.insert(number).then_some(Blob { number, size, chunk_size }));
-        }
-        Ok(blobs)
-    }
-}
-
-/// Calls `show` with each group of these blobs: up to 16 consecutive chunks that are assigned to the same storage
-/// nodes. The flag is true for the first group.
-async fn for_each_group(
-    client: &Client,
-    file: &FileInfo,
-    blobs: &[Blob],
-    mut show: impl FnMut(&Blob, &GroupLocations, bool) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut is_first = true;
-    for blob in blobs {
-        let groups = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
-        let mut next = 0;
-        while u64::from(next) < groups {
-            let page = client.tree().locate_page(file.inode, blob.number, GroupIndex(next)).await?;
-            if page.groups.is_empty() {
-                break;
-            }
-            for group in &page.groups {
-                show(blob, group, is_first)?;
-                is_first = false;
-                next += 1;
-            }
-        }
-    }
-    Ok(())
 }
 
 fn heading(file: &FileInfo) -> String {
@@ -152,25 +102,6 @@ fn heading(file: &FileInfo) -> String {
     ])
 }
 
-/// Formats a group (up to 16 consecutive chunks on the same storage nodes): one line for the group, and one for each
-/// chunk.
-fn group_text(blob: &Blob, group: &GroupLocations) -> String {
-    let mut text = format!("group {} of blob {} (epoch {})\n", group.group, blob.number, group.epoch);
-    for (slot, chunk) in (0_u32..).zip(&group.chunks) {
-        let index = group.group.chunk(slot);
-        let size = ByteCount(u64::from(blob.chunk_size.chunk_length(blob.size, u64::from(index.0)))).to_string();
-        let holders = group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
-            let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
-            format!("{}{remark}", NodeName::storage(holder.node))
-        });
-        let holders: Vec<String> = holders.collect();
-        let holders = if holders.is_empty() { "no node".to_owned() } else { holders.join(", ") };
-        let checksum: String = chunk.checksum.to_string().chars().take(12).collect();
-        text += &format!("  {:<10} {size:>9}  {checksum}…  {holders}\n", format!("{}:{index}", blob.number));
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,7 +109,10 @@ mod tests {
     use dfs_client::sample::file_info;
     use dfs_core::checksum::Digest;
     use dfs_core::id::{BlobId, Epoch, NodeId};
+    use dfs_core::id::{BlobNumber, GroupIndex};
     use dfs_core::mask::ChunkMask;
+    use dfs_core::unit::ChunkSize;
+    use dfs_core::wire::metadata::GroupLocations;
     use dfs_core::wire::metadata::{ChunkLocation, FileType, GroupHolder};
     use serde_json::json;
 
@@ -213,7 +147,7 @@ mod tests {
             chunks: vec![location],
             holders: vec![holder(1, 1, 1), holder(2, 0, 0), holder(3, 1, 0)],
         };
-        let blob = Blob { number: BlobNumber(12), size: file.size, chunk_size };
+        let blob = FileBlob { number: BlobNumber(12), size: file.size, chunk_size };
         assert_eq!(
             group_text(&blob, &group),
             "group 1 of blob 12 (epoch 2)\n  12:16         64 KiB  abababababab…  storage-1, storage-3\n"

@@ -3,10 +3,10 @@
 pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
-use crate::command::location::Location;
 use crate::command::runtime::run_interruptible;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::location::Location;
 use dfs_transfer::{Comparison, Goal, Kept, Options, Pattern, SaveOptions, Side, Transfer};
 use dfs_transport::world::World;
 use report::SyncView;

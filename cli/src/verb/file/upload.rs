@@ -1,7 +1,5 @@
 //! `upload`: uploads a file, standard input or a directory.
 
-mod target;
-
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
@@ -20,11 +18,11 @@ use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::{ByteCount, ChunkSize};
 use dfs_core::wire::metadata::FileInfo;
+pub use dfs_transfer::operand::upload::base_name;
+use dfs_transfer::operand::upload::{Operands, PlannedUpload, is_piped};
 use dfs_transfer::{Goal, Kept, LocalFile, Options, Outcome, Side, Transfer, Transferred, UploadOptions};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
-pub use target::base_name;
-use target::{Operands, PlannedUpload, is_piped};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -119,7 +117,11 @@ impl UploadArgs {
     }
 
     pub fn run(self) -> Result<(), Failure> {
-        let operands = Operands::of(&self)?;
+        let operands = Operands::of(
+            if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] },
+            self.name.as_ref(),
+            self.recursive,
+        )?;
         let cluster = self.cluster.of([&operands.target])?;
         let outcome = runtime::run_with_client(
             |world| cluster.client(world).map_err(|failure| operands.missing_source().unwrap_or(failure)),

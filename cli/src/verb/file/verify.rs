@@ -2,13 +2,14 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
-use crate::command::remote_path::{RemotePath, Selection, remote_path};
+use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::{Table, count, counted};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::report::VerifyReport;
 use dfs_client::report::moment::span;
 use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verification, VerificationReport};

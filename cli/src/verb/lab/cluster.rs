@@ -5,15 +5,15 @@ pub mod name;
 mod up;
 
 use crate::command::build;
-use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::confirmation::confirmed;
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::runtime::{run, run_interruptible};
-use crate::local::base_directory::BaseDirectory;
-use crate::view::output::{NOTES, note, print, show};
+use crate::view::output::{note, print, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::base_directory::BaseDirectory;
+use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
 use dfs_core::id::NodeName;
 use dfs_lab::launcher::{Launcher, Layout, LocalNode, RequestedShape};
 use dfs_transport::world::World;

@@ -9,7 +9,8 @@ use crate::view::table::lay_out;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{FileName, World};
-use dfs_lab::demo::{self, Journal};
+use dfs_lab::demo;
+use dfs_lab::demo::Journal;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\

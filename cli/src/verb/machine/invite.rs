@@ -7,15 +7,13 @@ use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
-use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::id::Role;
 use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -107,45 +105,6 @@ fn validity(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(INVITATION_VALIDITY_MAX_MS);
     let time = parse_span(text).map_err(|error| error.to_string())?;
     if allowed.contains(&time) { Ok(time) } else { Err("it must be between a second and 30 days".to_owned()) }
-}
-
-/// An invitation, without its secret.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct InvitationReport {
-    /// Its id, for `invite revoke`.
-    id: String,
-    /// What it is for, such as `storage` or `user alice`.
-    role: String,
-    /// `open`, `used up` or `revoked`.
-    state: &'static str,
-    /// How often it was used.
-    used: u32,
-    /// How often it can be used.
-    uses: u32,
-    /// When it expires, as in RFC 3339.
-    expires: String,
-    /// The administrator who has made it.
-    by: String,
-}
-
-impl From<&InvitationInfo> for InvitationReport {
-    fn from(info: &InvitationInfo) -> InvitationReport {
-        let InvitationInfo { key, role, uses, used, expires, by, is_revoked, .. } = info.clone();
-        let state = match (is_revoked, used < uses) {
-            (true, _) => "revoked",
-            (false, true) => "open",
-            (false, false) => "used up",
-        };
-        InvitationReport {
-            id: key.to_string(),
-            role: role.to_string(),
-            state,
-            used,
-            uses,
-            expires: rfc3339(expires),
-            by,
-        }
-    }
 }
 
 impl InviteArgs {

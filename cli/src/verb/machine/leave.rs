@@ -6,7 +6,6 @@ use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::Role;
 use dfs_machine::disks::Removal;
 use dfs_machine::leave::{LeftData, last_gateways, leave};
 

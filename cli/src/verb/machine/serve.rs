@@ -2,11 +2,11 @@
 
 use crate::command::machine_options::MachineArgs;
 use crate::command::runtime;
-use crate::view::logging;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_machine::interrupt::Interrupt;
 use dfs_machine::serve::{prepare, serve};
+use dfs_nodes::logging;
 use dfs_nodes::settings::{LogFilter, LogFormat};
 
 const EXAMPLES: &str = "\

@@ -5,7 +5,6 @@ mod list;
 mod recovery;
 mod revoke;
 
-use crate::command::client_file::authority_directory;
 use crate::command::connect::ClusterChoice;
 use crate::command::runtime;
 use crate::view::output::{NOTES, print};
@@ -18,6 +17,7 @@ use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_lab::certificate;
 use dfs_lab::certificate::CertificateDirectory;
+use dfs_lab::client_file::authority_directory;
 use dfs_lab::launcher::Shape;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};

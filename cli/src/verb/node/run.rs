@@ -1,11 +1,9 @@
 //! `node`: runs one node of a cluster, or an S3 gateway.
 
 mod flags;
-mod members;
 
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
-use crate::view::logging;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
@@ -13,12 +11,12 @@ use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_machine::directory::MachineDirectory;
 use dfs_machine::node as daemon;
+use dfs_machine::node::environment::load_settings;
 use dfs_machine::node::{ServiceDisk, gateway};
-use dfs_nodes::InitialiseCluster;
-use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsError, SettingsFile, Sources};
+use dfs_nodes::settings::{GatewaySettings, Members, NodeSettings, SettingsError, Sources};
+use dfs_nodes::{InitialiseCluster, logging};
 use flags::SettingFlags;
-use members::Members;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -110,7 +108,7 @@ impl NodeArgs {
         parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
     ) -> Result<T, Failure> {
         let Some(directory) = machine else {
-            return load(self.config.as_deref(), self.flags.0.clone(), parse);
+            return load_settings(self.config.as_deref(), self.flags.0.clone(), parse);
         };
         // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
         let _ = rustix::thread::set_name(c"dfs-cli");
@@ -146,32 +144,6 @@ impl NodeArgs {
         let settings = ClusterSettings::default().changed(&self.changes);
         settings.map_err(|error| Failure::new(FailureKind::Usage, error).hint(error.fix()))
     }
-}
-
-/// Loads the settings of a node from a file, the environment and command-line options.
-pub fn load_settings(
-    role: Role,
-    config: Option<&Path>,
-    flags: Vec<(&'static str, String)>,
-) -> Result<NodeSettings, Failure> {
-    load(config, flags, |sources| NodeSettings::load(role, sources))
-}
-
-fn load<T>(
-    config: Option<&Path>,
-    flags: Vec<(&'static str, String)>,
-    parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
-) -> Result<T, Failure> {
-    let text = match config {
-        Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
-        None => String::new(),
-    };
-    let file = config.map(|path| SettingsFile { path, text: &text });
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .collect();
-    let sources = Sources { file, environment, flags };
-    parse(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
 }
 
 #[cfg(test)]

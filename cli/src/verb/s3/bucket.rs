@@ -8,11 +8,9 @@ use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::report::rfc3339;
-use dfs_core::wire::metadata::{BucketAcl, BucketInfo, BucketName, CreateBucket, Versioning};
-use schemars::JsonSchema;
-use serde::Serialize;
+use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket, Versioning};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -93,37 +91,6 @@ struct NewBucketArgs {
     owner: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-}
-
-/// A bucket.
-#[derive(Serialize, JsonSchema)]
-pub struct BucketReport {
-    /// The name of the bucket and of its directory.
-    name: String,
-    /// The user who owns it.
-    owner: String,
-    /// When it was created or adopted, as in RFC 3339.
-    created: String,
-    /// `off`, `enabled` or `suspended`.
-    versioning: &'static str,
-    /// True if its objects can have a retention or a legal hold.
-    object_lock: bool,
-}
-
-impl From<&BucketInfo> for BucketReport {
-    fn from(bucket: &BucketInfo) -> BucketReport {
-        BucketReport {
-            name: bucket.name.to_string(),
-            owner: bucket.owner.clone(),
-            created: rfc3339(bucket.created),
-            versioning: match bucket.versioning {
-                Versioning::Off => "off",
-                Versioning::Enabled => "enabled",
-                Versioning::Suspended => "suspended",
-            },
-            object_lock: bucket.locking.is_some(),
-        }
-    }
 }
 
 impl BucketArgs {

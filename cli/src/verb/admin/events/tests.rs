@@ -6,6 +6,7 @@ use dfs_core::liveness::{HealthCause, HealthChange};
 use dfs_core::location::Location;
 use dfs_core::repair::{BalanceState, BalanceSummary, WaitReason};
 use dfs_core::time::{ClusterTime, WallTime};
+use dfs_core::wire::metadata::Event;
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 
 fn event(decision: Decision) -> Event {
@@ -67,7 +68,7 @@ fn every_type_of_event_has_a_sentence() {
     for (decision, sentence) in decisions() {
         assert_eq!(EventReport::new(0, &event(decision)).text, sentence);
     }
-    let line = line(0, &event(death()));
+    let line = dfs_client::report::event_line(0, &event(death()));
     assert_eq!(line, "1970-01-01 00:00:00  health     storage-2 is dead: no heartbeat for 30100 ms");
 }
 

@@ -3,22 +3,17 @@
 use crate::command::connect::ClusterChoice;
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
-use crate::verb::node::run::load_settings;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::id::{NodeName, Role};
-use dfs_machine::directory::MachineDirectory;
 use dfs_machine::enrolment::{HostOptions, domain_name};
-use dfs_machine::label::DiskLabel;
-use dfs_machine::node::environment;
-use dfs_machine::node::environment::with_node;
+use dfs_machine::node::environment::load_settings;
 use dfs_machine::recovery::{AdministratorChoice, Recovered, Recovery};
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
-use dfs_transport::world::World;
+use dfs_nodes::{RecoveredState, RecoverySource, find_backup};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -97,7 +92,8 @@ impl RecoverArgs {
         let is_anywhere = self.from.is_some() && root.is_some();
         let recovery = Recovery { source, lost, root, admin, host };
         let recovered = if let Some(config) = &self.config {
-            let settings = load_settings(Role::Metadata, Some(config), Vec::new())?;
+            let settings =
+                load_settings(Some(config), Vec::new(), |sources| NodeSettings::load(Role::Metadata, sources))?;
             runtime::run(async |world| recovery.run_alone(&world, settings, build::program()).await)?
         } else {
             let directory = if is_anywhere { self.machine.create() } else { self.machine.open() }?;

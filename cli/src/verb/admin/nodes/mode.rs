@@ -5,16 +5,14 @@ use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{NOTES, note};
-use crate::view::table::count;
 use clap::Args;
-use dfs_client::NodeChoice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
-use dfs_client::{Client, PreparedDescent};
+use dfs_client::{Client, NodeChoice, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::time::ClusterTime;
-use dfs_core::wire::metadata::{FileAtRisk, Health, NodeMode, StorageNodeInfo};
+use dfs_core::wire::metadata::{NodeMode, StorageNodeInfo};
 use dfs_machine::drain::{begin_drains, follow_drain};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -127,7 +125,7 @@ impl NodeArgs {
     /// Returns the chosen nodes. Fails if there is none.
     async fn nodes(&self, client: &Client) -> Result<Vec<StorageNodeInfo>, Failure> {
         if let Some(node) = &self.node {
-            return Ok(vec![find(client, client.admin().resolve(node).await?).await?]);
+            return Ok(vec![client.admin().storage_node(client.admin().resolve(node).await?).await?]);
         }
         let fits = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
         let mut nodes = client.admin().nodes().await?.storage;
@@ -248,7 +246,7 @@ impl RemoveArgs {
             };
             let mut losses = Vec::new();
             for node in &nodes {
-                losses.push(self.check(client, *node).await?);
+                losses.push(client.admin().check_removal(*node, self.force).await?);
             }
             client
                 .admin()
@@ -282,30 +280,6 @@ impl RemoveArgs {
         }
         Ok(prepared)
     }
-
-    /// Fails unless a node may be removed. Describes the chunks that are lost with it, if any.
-    async fn check(&self, client: &Client, node: NodeName) -> Result<Option<String>, Failure> {
-        let mut example = String::new();
-        let remember = |file: FileAtRisk| {
-            if file.totals.unavailable > 0 {
-                example = format!(", such as of {file}");
-            }
-        };
-        let left = client.admin().count_copies(Some(node.id), remember).await?;
-        let info = find(client, node).await?;
-        let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
-        if info.health != Health::Dead && !is_drained {
-            return Err(Failure::new(FailureKind::Refused, format_args!("{node} is neither dead nor drained"))
-                .hint(format_args!("run `dfs-cli drain {node}` first")));
-        }
-        let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
-        if left.unavailable > 0 && !self.force {
-            return Err(Failure::new(FailureKind::Refused, format_args!("{node} has {only}")).hint(
-                "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
-            ));
-        }
-        Ok((left.unavailable > 0).then_some(only))
-    }
 }
 
 impl ActivateArgs {
@@ -324,9 +298,4 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
         note(format_args!("{node} is active"));
     }
     Ok(())
-}
-
-pub async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Failure> {
-    let found = client.admin().nodes().await?.storage.into_iter().find(|info| info.address.node == node.id);
-    found.ok_or_else(|| dfs_client::failure::no_such_node(node))
 }

@@ -1,4 +1,3 @@
-use super::figures::screen;
 use super::*;
 use crate::verb::command_line::CommandLine;
 use crate::view::json::tests::value;
@@ -158,11 +157,11 @@ fn old_metadata_comes_before_notices_and_hides_its_consequences() {
 #[test]
 fn nothing_is_called_whole_that_was_not_looked_at() {
     let listened = RepairSummary { listened: true, ..RepairSummary::default() };
-    let repair = |known: &RepairSummary| super::repair(known, 0, 30_000);
+    let repair = |known: &RepairSummary| dfs_client::report::figures::repair(known, 0, 30_000);
     assert_eq!(repair(&listened), "unknown: the first scan is not finished");
     let swept = RepairSummary { swept: Some(Duration::from_secs(5)), ..listened };
     assert_eq!(repair(&swept), "nothing to do; last scan 5.0 s ago");
-    assert!(super::repair(&swept, 1, 30_000).starts_with("waiting for the pending copies;"));
+    assert!(dfs_client::report::figures::repair(&swept, 1, 30_000).starts_with("waiting for the pending copies;"));
     let lacking = repair(&under_replicated());
     assert_eq!(
         lacking,
@@ -172,4 +171,8 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
              last scan 5.0 s ago"
     );
     assert!(repair(&RepairSummary { more: true, ..under_replicated() }).starts_with("more than 12 chunks"));
+}
+
+fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
+    crate::view::table::labelled(dfs_client::report::figures::all(summary, listen_ms))
 }

@@ -1,12 +1,12 @@
 //! `cluster add`, `cluster list` and `cluster forget`: the user's names for clusters.
 
-use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::connect::ClusterChoice;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
+use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that end or start.
 
 use super::env;
-use crate::command::cluster_name::ClusterName;
 use crate::command::connect::ClusterChoice;
 use crate::view::output::{failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::cluster_name::ClusterName;
 use dfs_core::id::NodeName;
 use dfs_lab::launcher::{Launcher, ReadyCluster, RequestedShape};
 use dfs_machine::interrupt::Interrupt;

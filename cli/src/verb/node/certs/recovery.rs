@@ -7,20 +7,14 @@ use crate::command::{own_client_file, runtime};
 use crate::verb::access::principal_name;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
-use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::words::names;
-use dfs_client::{Client, ClientError};
-use dfs_core::id::NodeName;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Maker;
 use dfs_lab::certificate::CertificateDirectory;
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_transport::address::HostAddress;
-use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const RENEW_EXAMPLES: &str = "\
@@ -135,7 +129,7 @@ impl RotateArgs {
         let (root, client) = (RecoveryKey::read(&self.recovery_key)?, self.cluster.client(world)?);
         root.check_root(client.joining().credentials().root())?;
         if !self.force {
-            check_renewable(&client).await?;
+            client.admin().check_renewable().await?;
         }
         let issuer = root.new_issuer(world, &client).await?;
         let (before, late) = (client.admin().credentials().await?, client.joining().rotate(&issuer).await);
@@ -160,58 +154,12 @@ impl RotateArgs {
     }
 }
 
-/// Fails if a node could not renew its certificate after a rotation, such as one that has joined after a restored backup.
-async fn check_renewable(client: &Client) -> Result<(), Failure> {
-    let (nodes, holders) = (client.admin().nodes().await?, client.joining().holders().await?);
-    let known: BTreeSet<NodeName> = holders.iter().filter_map(|(_, holder)| holder.node()).collect();
-    let members = nodes.metadata.iter().map(|info| NodeName::metadata(info.address.node));
-    let storage = nodes.storage.iter().map(|info| NodeName::storage(info.address.node));
-    let unknown: Vec<NodeName> = members.chain(storage).filter(|node| !known.contains(node)).collect();
-    if unknown.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(
-        FailureKind::Refused,
-        format_args!("this would lock out {}: the cluster does not know their keys", names(&unknown)),
-    )
-    .hint("run `dfs-cli certs renew --recovery-key FILE` on their machines first; if they are not yours, add --force"))
-}
-
 impl AdminArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let (root, path) = (RecoveryKey::read(&self.recovery_key)?, self.file.prepare()?);
-        let earlier = ClusterFile::find(&path).ok().and_then(|file| file.identity().ok());
-        let is_obsolete = earlier.is_some_and(|earlier| {
-            earlier.root() == root.root()
-                && earlier.peer().name == self.name
-                && earlier.expires() <= world.wall_clock.now()
-        });
-        if path.symlink_metadata().is_ok() && !is_obsolete {
-            return Err(dfs_machine::client_file::exists(&path));
-        }
-        let key = OwnKey::generate(world);
-        let client = root.admin(world, &self.name, key, self.metadata.clone())?;
-        let leadership = client.admin().who_leads().await.map_err(|error| match error {
-            ClientError::Refused(Refusal::Revoked) => {
-                ClientError::Refused(Refusal::UserRemoved { user: self.name.clone() })
-            }
-            error => error,
-        });
-        if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
-            // The renewal lists the key, also while other requests wait after a recovery. `close` tries it again.
-            drop(client.joining().renew().await);
-            dfs_machine::client_file::record_host(
-                &client,
-                &MachineArgs::default().path(),
-                cluster.id,
-                crate::view::output::NOTES,
-            )
-            .await;
-        }
-        client.close().await;
-        let cluster = leadership?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
-        dfs_machine::client_file::write(&path, cluster, self.metadata, client.joining().credentials(), key)?;
-        own_client_file::report(&path, client.joining().credentials());
+        let identity =
+            root.create_admin(world, &self.name, self.metadata, (&path, &MachineArgs::default().path()), NOTES).await?;
+        own_client_file::report(&path, &identity);
         Ok(())
     }
 }

@@ -1,17 +1,19 @@
 //! Decides from the arguments of `download` what is downloaded, and where to.
 
-use super::DownloadArgs;
-use crate::command::operands::{check_distinct, check_target, split_target};
-use crate::command::remote_path::RemotePath;
-use dfs_client::failure::{Failure, FailureKind};
+use super::{check_distinct, check_target, split_target};
+use dfs_client::FileName;
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{is_stdout, is_stream};
+use dfs_client::naming::remote_path::RemotePath;
 use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// The sources of a download, and its target.
 #[derive(Debug)]
 pub struct Operands<'a> {
+    /// The files and directories in the cluster.
     pub sources: Vec<RemotePath>,
     target: Option<&'a Path>,
     /// True if the target is a positional argument. It may then be a directory, and with `-r` sources may be files.
@@ -21,24 +23,27 @@ pub struct Operands<'a> {
 /// Where a file or directory is downloaded to.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LocalTarget {
+    /// Its path.
     pub path: PathBuf,
     /// True if the last component comes from the source. The directory above it is created if necessary.
     pub has_source_name: bool,
 }
 
 impl<'a> Operands<'a> {
-    pub fn of(arguments: &'a DownloadArgs) -> Result<Operands<'a>, Failure> {
-        let has_no_target = arguments.out.is_some() || arguments.verify_only;
-        let (sources, last) = if has_no_target { (&arguments.paths[..], None) } else { split_target(&arguments.paths) };
+    ///
+    /// The last of `paths` is the target, unless there is an `out`, or nothing `is_written`.
+    pub fn of(
+        paths: &'a [OsString],
+        name: Option<&FileName>,
+        out: Option<&'a Path>,
+        is_written: bool,
+    ) -> Result<Operands<'a>, Failure> {
+        let (sources, last) = if out.is_some() || !is_written { (paths, None) } else { split_target(paths) };
         let sources = sources.iter().map(|source| RemotePath::from_argument(source));
-        let sources = RemotePath::all(&sources.collect::<Result<Vec<_>, _>>()?, arguments.name.as_ref());
-        let target = last.map(Path::new).or(arguments.out.as_deref());
+        let sources = RemotePath::all(&sources.collect::<Result<Vec<_>, _>>()?, name);
+        let target = last.map(Path::new).or(out);
         let operands = Operands { sources, target, is_positional: last.is_some() };
         let Some(target) = target else { return Ok(operands) };
-        if is_standard_output(target) && (arguments.recursive || arguments.json) {
-            let flag = if arguments.json { "--json" } else { "--recursive" };
-            return Err(Failure::new(FailureKind::Usage, format_args!("{flag} cannot be used with --out -")));
-        }
         check_target(operands.sources.len(), target.display(), operands.is_into(false))?;
         let paths = operands.sources.iter().map(|source| operands.target_of(source, false).path);
         check_distinct(paths, |path| path.display().to_string())?;
@@ -67,9 +72,15 @@ impl<'a> Operands<'a> {
             _ => is_written_so || target.is_dir(),
         }
     }
+
+    /// Returns true if the target is the standard output of this process.
+    pub fn is_standard_output(&self) -> bool {
+        self.target.is_some_and(is_standard_output)
+    }
 }
 
 impl LocalTarget {
+    /// Returns true if the file goes to the standard output of this process.
     pub fn is_standard_output(&self) -> bool {
         !self.has_source_name && is_standard_output(&self.path)
     }
@@ -82,7 +93,9 @@ fn is_standard_output(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::remote_path::tests::path;
+    fn path(text: &str) -> RemotePath {
+        RemotePath::parse(text.as_bytes(), |_| false).unwrap()
+    }
 
     #[test]
     fn a_target_that_ends_with_a_slash_is_a_directory() {

@@ -6,10 +6,10 @@ mod repeats;
 pub use repeats::Repeats;
 use tracing::Level;
 
+use crate::AUDIT_TARGET;
+use crate::settings::{LogFilter, LogFormat};
 use audit::AuditLog;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_nodes::AUDIT_TARGET;
-use dfs_nodes::settings::{LogFilter, LogFormat};
 use std::fmt;
 use std::path::Path;
 use tracing::{Event, Subscriber};

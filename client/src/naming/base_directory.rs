@@ -1,9 +1,10 @@
 //! The directories in which this program keeps a user's files (XDG Base Directory Specification).
 
-use dfs_client::failure::{Failure, FailureKind};
+use crate::failure::{Failure, FailureKind};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+/// A directory for the user's files.
 #[derive(Clone, Copy, Debug)]
 pub enum BaseDirectory {
     /// `$XDG_CONFIG_HOME/dfs` or `~/.config/dfs`: the names of clusters.

@@ -1,17 +1,17 @@
 //! One node in detail: what the metadata leader knows about the node, and what the node reports about itself.
 
-use super::{ago, or_unknown};
-use crate::view::table::{count, labelled};
-use dfs_client::failure::Failure;
-use dfs_client::report::moment::{span, span_ms};
-use dfs_client::report::{NodeDetailReport, words};
-use dfs_client::{Client, ClusterNodes, NodeReport};
+use super::words::{ago, or_unknown};
+use crate::failure::Failure;
+use crate::report::moment::{span, span_ms};
+use crate::report::{NodeDetailReport, words};
+use crate::{Client, ClusterNodes, NodeReport};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::slowness::SlowPeer;
-use dfs_core::unit::ByteCount;
+use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
 
-pub struct Detail {
+/// What the leader knows about a node, and what the node says itself.
+pub struct NodeDetail {
     known: Known,
     report: NodeReport,
 }
@@ -22,10 +22,10 @@ enum Known {
     Storage(Box<StorageNodeInfo>, NodeHealthHistory),
 }
 
-impl Detail {
+impl NodeDetail {
     /// Requests the details of a node from the metadata leader and from the node itself.
-    pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<Detail, Failure> {
-        let unknown = || dfs_client::failure::no_such_node(name);
+    pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<NodeDetail, Failure> {
+        let unknown = || crate::failure::no_such_node(name);
         if name.role == Role::Gateway {
             return Err(unknown().hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
         }
@@ -36,10 +36,11 @@ impl Detail {
             let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
             (Known::Storage(Box::new(node.clone()), client.admin().node_history(name.id).await?), node.address.address)
         };
-        Ok(Detail { known, report: client.admin().node_report(name, address).await })
+        Ok(NodeDetail { known, report: client.admin().node_report(name, address).await })
     }
 
-    pub fn screen(&self) -> String {
+    /// Returns the details for people, each with its label.
+    pub fn lines(&self) -> Vec<(&'static str, String)> {
         let mut values = vec![("node", format!("{} at {}", self.report.name, self.report.address))];
         match &self.known {
             Known::Metadata(node) => {
@@ -52,7 +53,7 @@ impl Detail {
             Known::Storage(node, past) => values.extend(storage_values(node, past)),
         }
         values.extend(process_values(&self.report));
-        labelled(values)
+        values
     }
 
     /// Returns the form for programs.
@@ -129,13 +130,20 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::value;
-    use dfs_client::sample::{metadata_node, no_report, report, storage_node};
+    use crate::sample::{metadata_node, no_report, report, storage_node};
     use dfs_core::id::Incarnation;
     use dfs_core::liveness::{HealthCause, HealthChange};
     use dfs_core::slowness::PeerTimes;
     use dfs_core::time::ClusterTime;
     use dfs_core::wire::metadata::Health;
+
+    fn text(detail: &NodeDetail) -> String {
+        detail
+            .lines()
+            .iter()
+            .map(|(label, text)| format!("{label:11}{}\n", text.replace('\n', "\n           ")))
+            .collect()
+    }
 
     #[test]
     fn a_node_that_is_gone_is_shown_with_the_evidence_and_nothing_invented() {
@@ -149,8 +157,8 @@ mod tests {
         let slow_for = vec![(NodeId(5), SlowPeer { node: NodeId(2), times, usual })];
         let node = StorageNodeInfo { health: Health::Dead, silent_ms: Some(61_000), slow_for, ..storage_node(2) };
         let known = Known::Storage(Box::new(node), NodeHealthHistory { now: ClusterTime(91_000), changes });
-        let detail = Detail { known, report: no_report("storage-2") };
-        let screen = detail.screen();
+        let detail = NodeDetail { known, report: no_report("storage-2") };
+        let screen = text(&detail);
         for lines in [
             "state      dead; last heartbeat 1 min 1 s ago\n",
             "space      unknown: no heartbeat since the leader was elected\n",
@@ -160,10 +168,10 @@ mod tests {
         ] {
             assert!(screen.contains(lines), "{lines} is not in\n{screen}");
         }
-        let json = value(&detail.report());
-        assert!(json["state"] == "dead" && json["process"]["responding"] == false, "{json}");
+        let NodeDetailReport::Storage(json) = detail.report() else { panic!("it is a storage node") };
+        assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
         let known = Known::Metadata(metadata_node(1, true, None));
-        let leader = Detail { known, report: report("metadata-1") };
-        assert!(leader.screen().contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
+        let leader = NodeDetail { known, report: report("metadata-1") };
+        assert!(text(&leader).contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
     }
 }

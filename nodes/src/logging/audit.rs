@@ -1,8 +1,7 @@
 //! Writes the audit log of a metadata node to a file, as lines of JSON. See docs/ACCESS.md.
 
-use crate::view::output::note;
+use crate::AUDIT_TARGET;
 use dfs_client::failure::{Failure, plain};
-use dfs_nodes::AUDIT_TARGET;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use std::fmt;
@@ -54,7 +53,12 @@ impl<S: Subscriber> Layer<S> for AuditLog {
         let written = append_to(&self.path).and_then(|mut file| file.write_all(text.as_bytes()));
         if let (Err(cause), false) = (&written, *is_failing) {
             // A layer must not emit events itself.
-            note(format_args!("cannot write {}: {}; the audit log loses lines", self.path.display(), plain(cause)));
+            let _ = writeln!(
+                std::io::stderr(),
+                "cannot write {}: {}; the audit log loses lines",
+                self.path.display(),
+                plain(cause)
+            );
         }
         *is_failing = written.is_err();
     }

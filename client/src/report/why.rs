@@ -1,6 +1,5 @@
 //! The answers of `why`. The names of their fields are the labels of the text.
 
-use crate::view::table::labelled;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -14,6 +13,7 @@ pub enum WhyReport {
     File {
         /// The name and the size of the file.
         file: Vec<String>,
+        /// That chunk.
         #[serde(flatten)]
         worst: ChunkAnswer,
         /// The older versions, parts, files in the trash and open uploads of its name that lack replicas.
@@ -75,8 +75,8 @@ impl ChunkAnswer {
 }
 
 impl WhyReport {
-    /// Formats the parts that are not empty, each with its label.
-    pub fn text(&self) -> String {
+    /// Returns the parts that are not empty, each with its label.
+    pub fn lines(&self) -> Vec<(&'static str, String)> {
         let parts = match self {
             WhyReport::Chunk(chunk) => chunk.parts(),
             WhyReport::File { file, worst, others } => {
@@ -92,8 +92,10 @@ impl WhyReport {
                 ("receipts", receipts),
             ],
         };
-        labelled(
-            parts.into_iter().filter(|(_, lines)| !lines.is_empty()).map(|(label, lines)| (label, lines.join("\n"))),
-        )
+        parts
+            .into_iter()
+            .filter(|(_, lines)| !lines.is_empty())
+            .map(|(label, lines)| (label, lines.join("\n")))
+            .collect()
     }
 }

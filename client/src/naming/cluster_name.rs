@@ -3,8 +3,8 @@
 //! Each name is an entry of `~/.config/dfs/clusters/`: a symbolic link to a cluster directory or a cluster file, or a
 //! cluster directory itself. So there is no file that two commands could change at once.
 
-use crate::local::base_directory::BaseDirectory;
-use dfs_client::failure::{Failure, FailureKind};
+use crate::failure::{Failure, FailureKind};
+use crate::naming::base_directory::BaseDirectory;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, fs, io};
@@ -20,8 +20,10 @@ pub struct ClusterName(String);
 /// Why a text cannot be the name of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidClusterName {
+    /// It has other characters, or too many.
     #[error("a name has up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and begins with a letter or a digit")]
     Malformed,
+    /// It is [`CURRENT_CLUSTER`].
     #[error("{CURRENT_CLUSTER} always means the current cluster, as in {CURRENT_CLUSTER}:photos")]
     Reserved,
 }

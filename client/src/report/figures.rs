@@ -1,20 +1,19 @@
 //! The figures of `status`: nodes, files, space and repair.
 
-use crate::view::table::{count, labelled};
-use dfs_client::report::moment::{span, span_ms};
-use dfs_client::report::{SpaceStatus, words};
+use crate::report::moment::{span, span_ms};
+use crate::report::words;
 use dfs_core::id::NodeName;
 use dfs_core::liveness::HealthCause;
 use dfs_core::location::LEVELS;
 use dfs_core::repair::RepairSummary;
 use dfs_core::settings::SettingKey;
 use dfs_core::time::ClusterTime;
-use dfs_core::unit::{ByteCount, Milliseconds};
+use dfs_core::unit::{ByteCount, Milliseconds, count};
 use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
 
-/// Formats the figures of a cluster. `listen_ms` is how long a new leader waits for reports before it
+/// Returns the figures of a cluster, each with its label. `listen_ms` is how long a new leader waits for reports before it
 /// declares storage nodes dead.
-pub fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
+pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, String)> {
     let leader = NodeName::metadata(summary.leader.node);
     let (address, term, applied) = (summary.leader.address, summary.term, summary.applied);
     let (files, bytes) = (count(summary.files, "file", "files"), ByteCount(summary.file_bytes));
@@ -39,7 +38,7 @@ pub fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
         ("backups", backups(summary)),
         ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
     ];
-    labelled(lines.into_iter().filter(|(_, text)| !text.is_empty()))
+    lines.into_iter().filter(|(_, text)| !text.is_empty()).collect()
 }
 
 /// Describes the space for files, what limits it, and the space of the disks.

@@ -2,9 +2,9 @@
 //!
 //! As in scp and rclone, `./a:b` is the local file `a:b`. So a mistyped name of a cluster never becomes a local directory.
 
-use crate::command::cluster_name::CURRENT_CLUSTER;
-use crate::command::remote_path::{RemotePath, split_cluster};
-use dfs_client::failure::{Failure, FailureKind};
+use crate::failure::{Failure, FailureKind};
+use crate::naming::cluster_name::CURRENT_CLUSTER;
+use crate::naming::remote_path::{RemotePath, split_cluster};
 use dfs_core::name::NameBytes;
 use std::ffi::OsStr;
 use std::fmt;
@@ -14,7 +14,9 @@ use std::path::PathBuf;
 /// A file or directory on this machine or in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
+    /// On this machine.
     Local(PathBuf),
+    /// In a cluster.
     Cluster(RemotePath),
 }
 
@@ -32,6 +34,7 @@ impl Location {
         RemotePath::from_argument(text).map(Location::Cluster)
     }
 
+    /// Returns true if it is on this machine.
     pub fn is_local(&self) -> bool {
         matches!(self, Location::Local(_))
     }

@@ -1,9 +1,8 @@
 //! Decides from the arguments of `upload` what is uploaded, and under which names.
 
-use super::UploadArgs;
-use crate::command::operands::{check_distinct, check_target, split_target};
-use crate::command::remote_path::RemotePath;
+use super::{check_distinct, check_target, split_target};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, FileName};
 use std::path::{Path, PathBuf};
 
@@ -21,33 +20,37 @@ pub struct Operands<'a> {
 /// A local file or directory, or standard input, and its name in the cluster.
 #[derive(Debug)]
 pub struct PlannedUpload<'a> {
+    /// The local path.
     pub source: &'a Path,
+    /// The name in the cluster.
     pub name: FileName,
     /// The name for messages. It has the cluster if the target has.
     pub shown: String,
+    /// True if it is a directory, with everything below it.
     pub is_tree: bool,
 }
 
 impl<'a> Operands<'a> {
-    pub fn of(arguments: &'a UploadArgs) -> Result<Operands<'a>, Failure> {
-        let paths = if arguments.file.is_some() { arguments.file.as_slice() } else { &arguments.paths[..] };
+    /// The last of several `paths` is the target. Fails if they cannot be uploaded there, as far as that is known without the cluster.
+    pub fn of(paths: &'a [PathBuf], name: Option<&FileName>, is_recursive: bool) -> Result<Operands<'a>, Failure> {
         let (sources, last) = split_target(paths);
-        let target = match (last, &arguments.name) {
+        let target = match (last, name) {
             (Some(_), Some(_)) => {
                 return Err(Failure::new(FailureKind::Usage, "--name takes one source")
                     .hint("leave out --name, and give a directory as the last argument"));
             }
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
-            (None, name) => name.clone().map(RemotePath::from).unwrap_or_default(),
+            (None, name) => name.cloned().map(RemotePath::from).unwrap_or_default(),
         };
         target.check_new()?;
-        let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive: arguments.recursive };
+        let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive };
         if operands.target.is_directory() {
             operands.plan_with(true)?;
         }
         Ok(operands)
     }
 
+    /// Returns true if a source is standard input.
     pub fn reads_input(&self) -> bool {
         self.sources.iter().any(|source| is_piped(source))
     }
@@ -86,6 +89,7 @@ impl<'a> Operands<'a> {
     }
 }
 
+/// Returns true if a source stands for standard input.
 pub fn is_piped(source: &Path) -> bool {
     source.as_os_str() == "-"
 }

@@ -7,8 +7,8 @@
 //! Lines that report a change must be logged each time, even if an earlier one had the same text. They are events with a
 //! name: `tracing::warn!(name: "health_change", …)`.
 
-use crate::view::table::count;
 use dfs_client::report::moment::span;
+use dfs_core::unit::count;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl<S: Subscriber> Layer<S> for Repeats {
         // `tracing` names all other events `event FILE:LINE`.
         let has_name = !metadata.name().starts_with("event ");
         // Whoever enables debug lines wants to see each of them. The access log of a gateway must be complete too.
-        if has_name || *metadata.level() > Level::INFO || metadata.target() == dfs_nodes::ACCESS_TARGET {
+        if has_name || *metadata.level() > Level::INFO || metadata.target() == crate::ACCESS_TARGET {
             return true;
         }
         let mut text = String::new();

@@ -2,28 +2,20 @@
 
 mod tables;
 
-use crate::command::client_file::IssuedClientFile;
-use crate::verb::access::whoami::WhoamiReport;
-use crate::verb::admin::df::SpaceReport;
-use crate::verb::admin::give_up::GiveUpReport;
-use crate::verb::admin::why::report::WhyReport;
 use crate::verb::command_line::CommandLine;
-use crate::verb::file::du::keepers::KeeperUsageReport;
-use crate::verb::file::stat::directory::DirectoryStatReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
 use crate::verb::lab::cluster::LocalClusterReport;
 use crate::verb::lab::cluster::env::LocalS3Report;
 use crate::verb::lab::cluster::name::ClusterListReport;
-use crate::verb::machine::invite::InvitationReport;
-use crate::verb::s3::bucket::BucketReport;
 use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    CredentialReport, DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport,
-    GrantReport, GroupMembersReport, LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport,
-    PurgeReport, QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport,
-    TransferTotalsReport, UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
+    BucketReport, CredentialReport, DeletedListReport, DiagnosisReport, DirectoryStatReport, EntryReport, EventReport,
+    FileReport, FsckReport, GiveUpReport, GrantReport, GroupMembersReport, InvitationReport, KeeperUsageReport,
+    LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport,
+    SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
+    UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
 };
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
@@ -32,6 +24,7 @@ use dfs_lab::bench::compare::ComparisonReport;
 use dfs_lab::bench::json::BenchReport;
 use dfs_lab::bench::s3::report::S3BenchReport;
 use dfs_lab::chaos::verdict::ChaosReport;
+use dfs_lab::client_file::IssuedClientFile;
 use dfs_machine::disks::DiskReport;
 use dfs_machine::doctor::Finding;
 use schemars::JsonSchema;

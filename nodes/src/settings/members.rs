@@ -1,8 +1,9 @@
 //! The metadata nodes of a new cluster, written as `1=10.0.0.1:7001,2=10.0.0.2:7001`.
 
-use dfs_client::failure::{Failure, FailureKind};
+use crate::settings::NodeSettings;
+use dfs_client::failure::Failure;
+use dfs_client::failure::FailureKind;
 use dfs_core::id::NodeId;
-use dfs_nodes::settings::NodeSettings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -11,10 +12,13 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members(pub BTreeMap<NodeId, SocketAddr>);
 
+/// Why a text is no list of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMembers {
+    /// This part has no valid id and address.
     #[error("{0:?} is not a member; expected ID=ADDRESS, such as 1=10.0.0.1:7001")]
     Member(String),
+    /// This part has the id or the address of another.
     #[error("{0:?} repeats an id or an address")]
     Duplicate(String),
 }

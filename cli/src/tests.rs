@@ -1,0 +1,3 @@
+//! Tests that concern all commands.
+
+mod json_manual;

@@ -1,0 +1,111 @@
+//! The use of space: of the whole cluster, and by each kind of keeper.
+
+use crate::failure::{Failure, FailureKind};
+use crate::{NameBytes, Tree};
+use dfs_core::wire::metadata::{ClusterSummary, KeeperKind, KeeperNames, QuotaEffect, Usage};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// What the keepers of one kind store below a directory.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct KeeperUsageReport {
+    /// The whole name of the directory or file.
+    pub name: String,
+    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced` or `upload`.
+    pub keeper: &'static str,
+    /// Number of keepers of this kind.
+    pub count: u64,
+    /// The size of their blobs, without replicas. A blob that several share counts for each.
+    pub stored_bytes: u64,
+    /// How quotas count them: `used`, `reserved` or `exempt`.
+    pub quota: &'static str,
+    /// The name of the kind for people, in the plural.
+    #[serde(skip)]
+    pub words: &'static str,
+}
+
+/// Lists the keepers with these names, and returns the sums of each kind. `files` is the usage of those with a name.
+pub async fn keeper_usage(tree: &Tree, names: KeeperNames, files: &Usage) -> Result<Vec<KeeperUsageReport>, Failure> {
+    let mut sums = KeeperKind::ALL.map(|kind| empty(&names.prefix, kind));
+    let named = &mut sums[KeeperKind::File as usize];
+    (named.count, named.stored_bytes) = (files.files, files.stored_bytes);
+    let mut listing = tree.keepers(names);
+    while let Some(listed) = listing.next().await? {
+        let bytes = match listed.stored_bytes {
+            Some(bytes) => bytes,
+            None if listed.may_read => tree.kept_blobs(&listed).await?.iter().flatten().map(|blob| blob.size).sum(),
+            None => 0,
+        };
+        // A change can displace a part of a blob, which then stays with its file.
+        if listed.stored_bytes.is_some() || bytes > 0 {
+            let sum = &mut sums[listed.keeper.role.kind() as usize];
+            (sum.count, sum.stored_bytes) = (sum.count + 1, sum.stored_bytes.saturating_add(bytes));
+        }
+    }
+    if listing.is_unsupported() {
+        return Err(Failure::new(FailureKind::Refused, "the metadata leader runs a release that cannot list keepers")
+            .hint("see `dfs-cli upgrade`"));
+    }
+    Ok(sums.into())
+}
+
+fn empty(name: &NameBytes, kind: KeeperKind) -> KeeperUsageReport {
+    let quota = match kind.quota_effect() {
+        QuotaEffect::Used => "used",
+        QuotaEffect::Reserved => "reserved",
+        QuotaEffect::Exempt => "exempt",
+    };
+    let name = name.or_root().to_string();
+    KeeperUsageReport { name, keeper: kind.key(), count: 0, stored_bytes: 0, quota, words: kind.words().1 }
+}
+
+/// The output of `df`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct SpaceReport {
+    /// The space for files with the default number of copies.
+    pub usable: SpaceFigures,
+    /// The file systems of the storage nodes that are alive.
+    pub disks: SpaceFigures,
+    /// The default number of copies.
+    pub replication: u8,
+    /// Number of files.
+    pub files: u64,
+    /// Their total size with that of older versions and parts, without copies.
+    pub file_bytes: u64,
+    /// Total size of the deleted and replaced files that can be restored.
+    pub restorable_bytes: u64,
+    /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
+    pub keepers: Option<Vec<KeeperUsageReport>>,
+}
+
+/// An amount of space.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct SpaceFigures {
+    /// Used and free space together.
+    pub total_bytes: u64,
+    /// Space that is not available any more.
+    pub used_bytes: u64,
+    /// Space that is available.
+    pub free_bytes: u64,
+}
+
+impl SpaceFigures {
+    /// Derives the used bytes from the others.
+    pub fn new(total_bytes: u64, free_bytes: u64) -> SpaceFigures {
+        SpaceFigures { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes), free_bytes }
+    }
+}
+
+impl From<ClusterSummary> for SpaceReport {
+    fn from(summary: ClusterSummary) -> SpaceReport {
+        SpaceReport {
+            usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
+            disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
+            replication: summary.replication,
+            files: summary.files,
+            file_bytes: summary.file_bytes,
+            restorable_bytes: summary.restorable_bytes,
+            keepers: None,
+        }
+    }
+}

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/OPERATIONS.md explains how
+# Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/MONITORING.md explains how
 # to load them and what to do about each alarm. The annotation `problems` names the problems to which an alarm belongs.
 groups:
   - name: dfs
@@ -53,8 +53,7 @@ groups:
           problems: "{{ $labels.kind }}"
           summary: "data cannot be read or written, or may be lost ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsLastingProblem
-        expr: |
-          max by (kind) (dfs_problems{level=~"warning|unknown", kind!~"host_down|disk_failed|chunks_under_replicated|metadata_nodes_degraded"}) > 0
+        expr: max by (kind) (dfs_problems{level=~"warning|unknown", kind!~"host_down|disk_failed|chunks_under_replicated|metadata_nodes_degraded"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:

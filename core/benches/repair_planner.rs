@@ -28,7 +28,6 @@ const NOW: Duration = Duration::from_secs(3600);
 fn nodes() -> KnownNodes {
     let facts = |node| NodeFacts {
         is_awaited: Default::default(),
-
         chunk_bytes: 0,
         domains: Default::default(),
         address: SocketAddr::from(([10, 0, 0, 1], 7000)),

@@ -141,6 +141,14 @@ mod tests {
         (1..).zip(disks).map(node).collect()
     }
 
+    #[test]
+    fn a_disk_can_leave_if_its_chunks_fit_into_other_failure_domains() {
+        let lacking = |disks: &[(u64, u64, u64)]| lacking_room(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0);
+        assert_eq!(lacking(&[(0, 1, 0), (0, 2, 50), (0, 3, 50), (0, 4, 50)]), None);
+        assert_eq!(lacking(&[(0, 1, 999), (0, 2, 20), (0, 3, 20), (0, 4, 20)]), Some(40));
+        assert!(lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(), "one host has all the room");
+    }
+
     fn free(disks: &[(u64, u64, u64)], replication: u8) -> (u64, Vec<u64>) {
         let space = usable(&nodes(disks), replication);
         (space.free_bytes, space.limited_by.iter().map(|node| node.0).collect())

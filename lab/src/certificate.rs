@@ -2,6 +2,7 @@
 //!
 //! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
 //! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
+//! The files of its nodes are links to those of their machines.
 //! `issued/` has the certificates of client files and those that were replaced, so that their keys can be revoked.
 //!
 //! Deliberately absent: how certificates are made (`dfs_transport::authority`).
@@ -11,7 +12,7 @@ use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{remaining, utc};
 use dfs_client::{ClientError, local_file};
-use dfs_core::id::Role;
+use dfs_core::id::{NodeName, Role};
 use dfs_core::time::WallTime;
 use dfs_machine::Notes;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
@@ -122,8 +123,9 @@ impl CertificateDirectory {
         let authority = self.valid_authority(world)?;
         let mut renewed = Vec::new();
         for certificate in pem_files(&self.0)? {
-            let old =
-                read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
+            // What the cluster has signed itself is followed by the certificate of its issuer.
+            let is_own = |pem: &String| pem.rfind("-----BEGIN").is_some_and(|last| authority.has_issued(&pem[last..]));
+            let old = read(&certificate).ok().filter(is_own).and_then(|pem| describe(&pem).ok());
             let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
             let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
             let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
@@ -193,8 +195,19 @@ impl CertificateDirectory {
     fn write(&self, files: &IdentityFiles, certificate: &str, key: &str) -> Result<(), Failure> {
         create_private(&self.0)?;
         // The key comes first: a certificate without its key would look complete.
-        local_file::replace(&files.key, key.as_bytes(), 0o600)?;
-        local_file::replace(&files.certificate, certificate.as_bytes(), 0o644)
+        let target = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+        local_file::replace(&target(&files.key), key.as_bytes(), 0o600)?;
+        local_file::replace(&target(&files.certificate), certificate.as_bytes(), 0o644)
+    }
+
+    /// Links the certificate and the key of a node to those in `machine`, a path from this directory. Files that exist stay.
+    pub(crate) fn link(&self, name: NodeName, machine: &Path) -> Result<(), Failure> {
+        let IdentityFiles { certificate, key } = self.files(&name.to_string());
+        for link in [certificate, key].iter().filter(|link| link.symlink_metadata().is_err()) {
+            let linked = std::os::unix::fs::symlink(machine.join(link.file_name().unwrap_or_default()), link);
+            linked.map_err(|cause| Failure::local_file("create", link, &cause))?;
+        }
+        Ok(())
     }
 }
 

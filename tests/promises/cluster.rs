@@ -5,6 +5,7 @@ use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, LazyLock, Weak};
@@ -354,4 +355,16 @@ impl Drop for ClusterPermit {
         *RUNNING.0.lock() -= 1;
         RUNNING.1.notify_one();
     }
+}
+
+/// Says that this test is skipped because a program is missing. With `CI=true` the test fails instead.
+pub fn skip_for_program(reason: impl std::fmt::Display) {
+    assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: {reason}");
+    skip(reason);
+}
+
+/// Says that this test, or a part of it, is skipped.
+pub fn skip(reason: impl std::fmt::Display) {
+    // The test harness would hide the output of `eprintln!`.
+    let _ = writeln!(std::io::stderr(), "skipped {}: {reason}", std::thread::current().name().unwrap_or_default());
 }

@@ -198,8 +198,7 @@ fn the_pages_follow_a_cluster_into_trouble() {
 #[test]
 fn an_open_page_shows_the_death_and_the_return_of_a_node() {
     let Some(mut browser) = Browser::start() else {
-        // The test harness would hide the output of `eprintln`.
-        let _ = writeln!(std::io::stderr(), "skipped: the test of the dashboard in a browser needs `chromium` on PATH");
+        crate::cluster::skip_for_program("it needs `chromium` on PATH");
         return;
     };
     let cluster = start_cluster(1, 3);

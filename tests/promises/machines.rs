@@ -5,6 +5,7 @@ mod concurrency;
 mod credentials;
 mod directories;
 mod disks;
+mod hosts;
 mod joining;
 mod leaving;
 mod releases;
@@ -117,7 +118,7 @@ impl Site {
         self.start_as(machine, self.command(machine, "serve"));
     }
 
-    pub fn start_as(&self, machine: u8, mut command: Command) {
+    pub fn start_as(&self, machine: u8, command: Command) {
         // The default is a share of the file system, which this machine may not have free.
         let settings = self.path(&format!("m{machine}/machine.toml"));
         let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
@@ -129,6 +130,15 @@ impl Site {
             table["settings"][role].as_table_mut().unwrap().insert("max_udp_payload_bytes".to_owned(), 1472.into());
         }
         fs::write(settings, table.to_string()).unwrap();
+        self.spawn(machine, command);
+    }
+
+    /// Starts the service with the settings that `machine.toml` has.
+    pub fn start_unchanged(&self, machine: u8) {
+        self.spawn(machine, self.command(machine, "serve"));
+    }
+
+    fn spawn(&self, machine: u8, mut command: Command) {
         let log = File::options().append(true).create(true).open(self.path(&format!("m{machine}.log"))).unwrap();
         assert!(self.services.borrow_mut().insert(machine, command.stderr(log).spawn().unwrap()).is_none());
     }

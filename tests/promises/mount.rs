@@ -67,13 +67,11 @@ pub fn is_skipped(programs: &[&str]) -> bool {
     let helper = (!rustix::process::geteuid().is_root()).then_some(&"fusermount3");
     let missing =
         programs.iter().chain(helper).find(|name| !std::env::split_paths(&path).any(|it| it.join(name).exists()));
-    let reason = match (File::options().read(true).write(true).open("/dev/fuse"), missing) {
-        (Err(error), _) => format!("/dev/fuse: {error}"),
-        (_, Some(program)) => format!("{program} is not installed"),
+    match (File::options().read(true).write(true).open("/dev/fuse"), missing) {
+        (Err(error), _) => crate::cluster::skip(format_args!("/dev/fuse: {error}")),
+        (_, Some(program)) => crate::cluster::skip_for_program(format_args!("{program} is not installed")),
         _ => return false,
-    };
-    // The test harness would hide the output of `eprintln!`.
-    let _ = writeln!(std::io::stderr(), "skipped {}: {reason}", std::thread::current().name().unwrap_or_default());
+    }
     true
 }
 

@@ -10,9 +10,9 @@ use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
     AddMetadataNode, AddUser, AdmitKey, ChangeSettings, CheckUsage, DiscardUnknown, ExcuseMembers, ExportKeySecret,
     FetchAccessKey, ForwardRequest, GiveUp, ImportKeySecret, Join, ListCredentials, ListRevocations, ListUsers, Once,
-    ProbePorts, RaiseLevel, ReadBackup, RemoveMetadataNode, RemoveUser, RenewCertificate, RevokeKey, ServeAwaited,
-    ServeForwarded, ServeSigned, SetBucketLimit, SetKeyHost, SetMembership, SetNodeMode, SetNote, ShowAdmission,
-    ShowUser, SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
+    ProbePorts, RaiseLevel, ReadBackup, RemoveMetadataNode, RemoveUser, RenewCertificate, ReportHost, RevokeKey,
+    ServeAwaited, ServeForwarded, ServeSigned, SetBucketLimit, SetKeyHost, SetMembership, SetNodeMode, SetNote,
+    ShowAdmission, ShowUser, SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -98,7 +98,7 @@ async fn each_role_can_only_send_its_own_requests() {
                     &[Role::Admin]
                 }
                 SetKeyHost::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
-                Join::METHOD | RenewCertificate::METHOD if service == Service::Namespace => &[],
+                Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD if service == Service::Namespace => &[],
                 ProbePorts::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &[Role::Admin, Role::Metadata, Role::Storage],

@@ -264,7 +264,7 @@ mod tests {
             ("dfs-cli s3 presign photos/a --expires 8d", "from 1s to 7d"),
             ("dfs-cli users set alice", "--buckets"),
             ("dfs-cli node metadata --members 1=10.0.0.1:7001", "--init"),
-            ("dfs-cli nodes client-1", "metadata-1 or storage-2"),
+            ("dfs-cli nodes client-1", "storage-2 or metadata-1, or a disk"),
             ("dfs-cli bench everything", "possible values"),
             ("dfs-cli bench --parallel 0", "1..=256"),
             ("dfs-cli settings set", "KEY=VALUE"),

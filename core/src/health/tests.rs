@@ -57,10 +57,10 @@ fn each_kind_has_its_own_name_and_can_be_found() {
 
 #[test]
 fn the_manual_lists_each_kind_with_its_severity() {
-    let manual = document("OPERATIONS.md");
+    let manual = document("MONITORING.md");
     for kind in ProblemKind::ALL {
         let row = format!("\n| `{}` | {} |", kind.name(), kind.severity().word());
-        assert!(manual.contains(&row), "docs/OPERATIONS.md lacks the row{row}");
+        assert!(manual.contains(&row), "docs/MONITORING.md lacks the row{row}");
     }
 }
 
@@ -115,8 +115,11 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
         let named = field("problems: ").unwrap_or_else(|| panic!("this alarm names no problem: {rule}"));
         if named.contains("$labels.kind") {
             let levels = field("expr: ").and_then(|query| query.split('"').nth(1)).expect("the levels of the problems");
+            let excepted = rule.split_once("kind!~\"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
             let is_matched = |kind: &&ProblemKind| {
-                kind.finder() == Finder::Leader && levels.split('|').any(|level| level == kind.severity().word())
+                kind.finder() == Finder::Leader
+                    && !excepted.split('|').any(|name| name == kind.name())
+                    && levels.split('|').any(|level| level == kind.severity().word())
             };
             raised.extend(ProblemKind::ALL.iter().filter(is_matched));
             continue;
@@ -172,7 +175,6 @@ fn at(node: u64, machine: u8) -> NodeAddress {
 fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
     let member = |(node, machine): (u64, &u8)| MetadataNodeInfo {
         host: Default::default(),
-
         address: at(node, *machine),
         leads: node == 1,
         term: 1,
@@ -189,7 +191,6 @@ fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
 fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
     let node = |(node, (machine, host)): (u64, &(u8, &str))| StorageNodeInfo {
         disk: Default::default(),
-
         address: at(node, *machine),
         incarnation: Incarnation(1),
         store: StoreId(1),

@@ -1,15 +1,19 @@
 use super::*;
 use crate::chunk_map::{ChunkMap, MappedChunk};
+use crate::growth::Growth;
 use crate::history::TrafficHistory;
 use crate::snapshot::LeaderReport;
 use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::sample::{directory_info, file_info, metadata_node, no_report, report, storage_node, summary};
+use dfs_core::host::HostDisk;
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
 use dfs_core::location::Location;
+use dfs_core::model::{DiskDescription, DiskFault};
 use dfs_core::name::FileName;
 use dfs_core::traffic::TrafficSample;
+use dfs_core::wire::metadata::GatewayInfo;
 use dfs_core::wire::metadata::{
     Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind, Health, LackingChunks,
     ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
@@ -24,6 +28,15 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
     let location = Location { zone: name.to_owned(), rack: name.to_owned(), host: name.to_owned() };
     let storage = (1..=storage_nodes).map(|node| StorageNodeInfo {
         location: location.clone(),
+        disk: Some(HostDisk {
+            host: name.to_owned(),
+            disk: DiskDescription {
+                directory: format!("/mnt/{name}{node}"),
+                device: name.to_owned(),
+                fault: (node == 2).then(|| DiskFault::Fails(name.to_owned())),
+            },
+        })
+        .into(),
         health: if node % 2 == 0 { Health::Dead } else { Health::Alive },
         mode: if node == 3 { NodeMode::Draining } else { NodeMode::Active },
         load: Some(StorageLoad { chunk_bytes: node, certificate_expires: Some(NOW), ..StorageLoad::default() }),
@@ -49,7 +62,13 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
         traffic.record(WallTime(NOW.0 - 900_000 + second * 1000), Some(sample));
     }
     let summary = summary().diagnosed();
+    let gateways =
+        vec![GatewayInfo { address: storage_node(7).address, host: name.to_owned(), is_running: Some(false) }];
+    let mut growth = Growth::default();
+    growth.record(WallTime(NOW.0 - 3_600_000), 0);
+    growth.record(NOW, 1 << 20);
     Snapshot {
+        growth,
         at: NOW,
         diagnosis: Diagnosis::of(&summary),
         has_leader: true,
@@ -60,7 +79,7 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
         report: Some(Arc::new(LeaderReport {
             at: NOW,
             summary,
-            nodes: ClusterNodes { metadata, storage: storage.collect() },
+            nodes: ClusterNodes { metadata, storage: storage.collect(), gateways },
             degraded: Some(DegradedFiles { files: vec![file], more: true }),
         })),
     }
@@ -131,6 +150,15 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
         assert!(!html.contains(" style="), "the content security policy forbids inline styles: {}", page.0);
         let has_names = page.0 != Route::Node("metadata-2".parse().unwrap());
         assert_eq!(html.contains("&lt;script&gt;alert(1)"), has_names, "{}", page.0);
+    }
+}
+
+#[test]
+fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_cluster_is_full() {
+    let snapshot = snapshot(3, "h4");
+    let all = [Route::Overview, Route::Nodes].map(|route| shown(&snapshot, &(route, None))).concat();
+    for part in ["<th scope=\"row\">h4</th>", "/mnt/h41", "/mnt/h42: ", "gateway-7", "ull in "] {
+        assert!(all.contains(part), "{part}: {all}");
     }
 }
 

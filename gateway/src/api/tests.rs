@@ -129,6 +129,7 @@ impl ModelOperation {
 fn botocore_model() -> Option<Vec<ModelOperation>> {
     let python = |program| Command::new("python3").args(["-c", program]).output();
     if !python("import botocore").is_ok_and(|output| output.status.success()) {
+        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: install boto3");
         // The test harness would hide the output of `eprintln!`.
         let _ = writeln!(std::io::stderr(), "skipped the comparison with the S3 model: python3 lacks boto3");
         return None;

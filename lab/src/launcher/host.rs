@@ -59,6 +59,9 @@ impl Launcher {
             create_file(&self.layout.node(name).join(local::SETTINGS), &text)?;
         }
         let Some(root) = &hosts.root else { return hosts.adopt().await.map(|()| hosts) };
+        for name in record.shape.names() {
+            certificates.link(name, &Path::new("..").join(hosts.path(record.shape.host_of(name))))?;
+        }
         for machine in (1..=record.shape.hosts()).map(|host| hosts.machine(host)) {
             let Ok(file) = machine.read() else { continue };
             let is_valid = |stem: String| {

@@ -108,7 +108,10 @@ impl<'r> Reporter<'r> {
             let (fault, pause) = match condition {
                 DiskCondition::Fails(cause) => (Some(DiskFault::Fails(shortened(&cause))), TEST_PAUSE),
                 DiskCondition::Silent => (Some(DiskFault::Hangs), HANG_PAUSE),
-                DiskCondition::Unlabelled | DiskCondition::OfOtherNode(_) => (Some(DiskFault::Missing), TEST_PAUSE),
+                DiskCondition::Unlabelled => (Some(DiskFault::Missing), TEST_PAUSE),
+                DiskCondition::OfOtherNode(other) => {
+                    (Some(DiskFault::Fails(shortened(&format!("the disk of {other} is mounted there")))), TEST_PAUSE)
+                }
                 DiskCondition::Works { .. } | DiskCondition::Refuses(_) | DiskCondition::Unknown(_) => {
                     (None, TEST_PAUSE)
                 }

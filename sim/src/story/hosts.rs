@@ -24,6 +24,12 @@ pub(super) fn all() -> Vec<Story> {
         story("host-dead", 1, 6, host_dead)
             .nodes_per_host(2)
             .shows("While a host reboots, the others get no second copies (108)."),
+        story("host-reboots", 1, 8, host_reboots)
+            .nodes_per_host(2)
+            .shows("A host that reboots is one problem, and nothing is copied. One that stays away is repaired."),
+        story("two-hosts-away", 1, 8, two_hosts_away)
+            .nodes_per_host(2)
+            .shows("Repair does not wait for a host if a chunk cannot lose another one."),
         story("backups-spread", 1, 6, backups_spread)
             .nodes_per_host(2)
             .shows("The backups of the metadata are on different hosts (109)."),
@@ -50,6 +56,43 @@ async fn host_lost(stage: &Stage<'_>) {
     for name in ["early", "a", "b", "c"] {
         stage.read_back(name).await;
     }
+}
+
+async fn host_reboots(stage: &Stage<'_>) {
+    stage.upload_many("file", 20, 100).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(minutes(4)).await;
+    let waits = |status: &ClusterSummary| {
+        let is_one_problem = has(status, "host_down") && !has(status, "storage_nodes_degraded");
+        is_one_problem && status.repair.held_back.keys().eq([&WaitReason::HostAway]) && status.repair.copies_made == 0
+    };
+    stage.expect_status("repair waits", waits).await;
+    // The disks return one after the other.
+    stage.recover(Storage(7)).await;
+    stage.wait(seconds(40)).await;
+    stage.recover(Storage(8)).await;
+    stage.expect_status("nothing was copied", |status| status.is_healthy() && status.repair.copies_made == 0).await;
+    // The first absence has used half of the delay.
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(minutes(4)).await;
+    stage.expect_status("repair waits again", waits).await;
+    stage.wait(minutes(2)).await;
+    stage
+        .expect_status("the host is repaired", |status| {
+            status.repair.chunks_below == 0 && status.repair.copies_made > 0
+        })
+        .await;
+}
+
+async fn two_hosts_away(stage: &Stage<'_>) {
+    stage.upload_many("file", 20, 100).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, Host(3)).await;
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(seconds(60)).await;
+    let is_safe = |status: &ClusterSummary| status.repair.copies_made > 0 && !has(status, "chunks_with_last_copy");
+    stage.expect_status("the last copies are copied", is_safe).await;
 }
 
 async fn one_host_left(stage: &Stage<'_>) {

@@ -64,7 +64,7 @@ fn the_links_between_documents_resolve() {
     assert!(checked > 0 && broken.is_empty(), "{broken:#?}");
 
     let readme = root().join("README.md");
-    assert!(!resolves(&readme, "docs/absent.md") && !resolves(&readme, "docs/OPERATIONS.md#absent"));
+    assert!(!resolves(&readme, "docs/absent.md") && !resolves(&readme, "docs/REFERENCE.md#absent"));
 }
 
 #[test]

@@ -8,7 +8,6 @@ use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, sign
 use crate::mount::is_skipped;
 use rustix::process::Signal;
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;
@@ -107,8 +106,7 @@ fn the_commands_of_the_readme_succeed() {
     assert!(commands.iter().any(|line| line.starts_with("dfs-cli ")), "{commands:?}");
     for line in commands.iter().filter(|line| !line.starts_with("cargo ") && (can_mount || !uses_mount(line))) {
         if line.contains("aws ") && user.run("command -v aws").code != 0 {
-            // The test harness would hide the output of `eprintln!`.
-            let _ = writeln!(std::io::stderr(), "skipped `{line}` of the README: aws is not installed");
+            crate::cluster::skip_for_program(format_args!("`{line}` needs aws"));
             continue;
         }
         if NEED_WHOLE_CLUSTER.iter().any(|start| line.starts_with(start)) {

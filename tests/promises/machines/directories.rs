@@ -3,7 +3,6 @@
 use super::Site;
 use crate::cluster::wait_until;
 use std::fs::{self, Permissions};
-use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
 /// Changes `machine.toml` of machine 1.
@@ -44,7 +43,7 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     let site = Site::new();
     fs::create_dir(site.path("m1")).unwrap();
     if !rustix::process::geteuid().is_root() || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err() {
-        let _ = writeln!(std::io::stderr(), "skipped: the test of directories that change their owner needs root");
+        crate::cluster::skip("it needs root");
         return;
     }
     fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();

@@ -22,9 +22,7 @@ const FILES: [(&str, usize); 6] = [
 pub(super) fn is_skipped(probes: &[&str]) -> bool {
     let works = |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|it| it.status.success());
     let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
-    // The test harness would hide the output of `eprintln!`.
-    let _ =
-        writeln!(std::io::stderr(), "skipped {}: `{probe}` fails", std::thread::current().name().unwrap_or_default());
+    crate::cluster::skip_for_program(format_args!("`{probe}` fails"));
     true
 }
 

@@ -67,7 +67,7 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let chaos = cluster.json(&["chaos", "kill", "gateway-2", "--for", "1ms"]);
     assert_eq!(chaos["faults"][0]["node"], "gateway-2");
     run(&cluster, "chaos wipe gateway-2").fails(2, "can only be killed");
-    run(&cluster, "nodes gateway-1").fails(3, "does not track its gateways");
+    run(&cluster, "nodes gateway-1").fails(3, "a gateway has no details");
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     assert_eq!(get(&cluster, "notes/a b+ä"), (200, "text".to_owned()));
 

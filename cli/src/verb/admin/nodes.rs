@@ -174,9 +174,9 @@ pub mod tests {
         let nodes = ClusterNodes { gateways: Default::default(), metadata, storage: vec![storage_node(2), full] };
         assert_eq!(
             tables(&nodes, &MemberDescriptions::new()),
-            "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT\n\
-             metadata-1  127.0.0.1:7102  leader       1          ?  -\n\
-             metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago\n\n\
+            "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT  HOST\n\
+             metadata-1  127.0.0.1:7102  leader       1          ?  -             -\n\
+             metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago     -\n\n\
              STORAGE    ADDRESS         STATE             INCARNATION   USED   FREE  PENDING  LOCATION\n\
              storage-2  127.0.0.1:7102  unknown                     4      ?      ?        ?\n\
              storage-3  127.0.0.1:7102  alive, read-only            4  5 MiB  1 GiB        3\n\n\

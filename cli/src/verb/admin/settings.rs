@@ -121,11 +121,11 @@ mod tests {
 
     #[test]
     fn the_operators_manual_has_every_setting_of_the_cluster() {
-        let manual = include_str!("../../../../docs/OPERATIONS.md");
+        let manual = include_str!("../../../../docs/REFERENCE.md");
         for setting in CLUSTER_SETTINGS {
             let (name, about, bounds) = (setting.name, setting.about, setting.bounds());
             let row = format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
-            assert!(manual.contains(&row), "docs/OPERATIONS.md lacks: {row}");
+            assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
         }
     }
 

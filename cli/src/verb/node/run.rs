@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_operators_manual_has_every_setting() {
-        let manual = include_str!("../../../../docs/OPERATIONS.md");
+        let manual = include_str!("../../../../docs/REFERENCE.md");
         for setting in SETTINGS {
             let only = match setting.roles {
                 [role] => format!(" ({role} nodes only)"),
@@ -176,7 +176,7 @@ mod tests {
             };
             let (key, default, bounds, about) = (setting.key, setting.default, setting.bounds, setting.about);
             let row = format!("| `{key}` | {default} | {bounds} | {about}{only} |");
-            assert!(manual.contains(&row), "docs/OPERATIONS.md lacks: {row}");
+            assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
         }
     }
 

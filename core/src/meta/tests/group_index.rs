@@ -137,7 +137,6 @@ fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
             is_awaited: Default::default(),
-
             chunk_bytes: 0,
             domains: Default::default(),
             mode: Default::default(),

@@ -56,6 +56,36 @@ proptest! {
     }
 }
 
+/// Returns the MiB that start to move in the first second after `added` empty disks have joined twelve with 1 TiB each, and the estimate.
+fn first_second(added: u64) -> (u64, Option<BalanceLeft>) {
+    let disk = |node: u64| {
+        let chunk_bytes = if node <= 12 { 1 << 40 } else { 0 };
+        let facts = NodeFacts { chunk_bytes, available_bytes: (2 << 40) - chunk_bytes, ..alive() };
+        (NodeId(node), NodeFacts { domains: Domains([0, 0, node]), ..facts })
+    };
+    let nodes: KnownNodes = (1..=12 + added).map(disk).collect();
+    let blob = |blob: u64| group(blob, vec![chunk(blob, 0, &[0, 1, 2].map(|next| on((blob + next) % 12 + 1)))]).0;
+    let groups: Vec<GroupFacts> = (1..=200).map(blob).collect();
+    let (settings, now) =
+        (ClusterSettings { rebalance_mib_per_s: 16, ..ClusterSettings::default() }, Duration::from_secs(1));
+    let (mut balancer, mut leases) = (Balancer::default(), OrderLeases::default());
+    balancer.observe(&nodes, &settings, &leases, now);
+    balancer.plan(
+        (&groups, None),
+        &ClusterView { nodes: &nodes, listened: true, now, time: ClusterTime(0) },
+        &mut leases,
+    );
+    (balancer.summary().bytes >> 20, balancer.left(now))
+}
+
+#[test]
+fn each_disk_has_its_own_budget_and_the_estimate_follows_it() {
+    let ((one, _), (four, left)) = (first_second(1), first_second(4));
+    assert_eq!((one, four), (16, 64));
+    // Each new disk gets 768 GiB at 16 MiB/s.
+    assert_eq!(left.map(|left| (left.bytes.div_ceil(1 << 30), left.time.as_secs() / 60)), Some((3072, 819)));
+}
+
 #[test]
 fn the_last_copy_in_a_zone_is_not_surplus() {
     let mut nodes = in_zones(&[1, 1, 2, 3]);

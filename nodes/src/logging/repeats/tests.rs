@@ -50,7 +50,9 @@ async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_co
     let reports = seconds(&repeats, 1300, || (1..=2).for_each(unreachable)).await;
     assert_eq!(log.take(), ["WARN no response node=1", "WARN no response node=2"]);
     let report = |count, node| {
-        format!("WARN repeated {count} times in 10 min 0 s: crate::logging::repeats::tests: no response node={node}")
+        format!(
+            "WARN repeated {count} times in 10 min 0 s: dfs_nodes::logging::repeats::tests: no response node={node}"
+        )
     };
     assert_eq!(reports, [report(599, 1), report(599, 2), report(600, 1), report(600, 2)]);
 }

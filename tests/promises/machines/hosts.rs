@@ -1,0 +1,257 @@
+//! Operators see hosts and disks: their names, their failures, their reboots and their addresses.
+
+use super::Site;
+use crate::cluster::{Cluster, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+impl Site {
+    /// Returns the name of a disk of a machine in the cluster, once the cluster knows it.
+    fn disk(&self, machine: u8, directory: &str) -> String {
+        let name = format!("m{machine}:{}", self.path(directory).display());
+        wait_until("the cluster knows the disk", || self.admin("nodes").stdout.contains(&name));
+        name
+    }
+
+    fn problem(&self, kind: &str) -> Value {
+        wait_until(kind, || self.problems().iter().any(|found| found == kind));
+        let problems = self.json("status")["problems"].as_array().cloned().unwrap();
+        problems.into_iter().find(|problem| problem["kind"] == kind).unwrap()
+    }
+
+    fn until_healthy(&self) {
+        wait_until("the cluster is healthy", || self.json("status")["verdict"] == "healthy");
+    }
+
+    fn kill_node(&self, machine: u8, id: u64) {
+        let parts = [format!("node storage --node {id} "), self.path(&format!("m{machine}")).display().to_string()];
+        let is_it = |line: &str| parts.iter().all(|part| line.contains(part));
+        for entry in fs::read_dir("/proc").unwrap().flatten() {
+            let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            if is_it(&String::from_utf8_lossy(&line).replace('\0', " ")) {
+                let pid = rustix::process::Pid::from_raw(entry.file_name().to_str().unwrap().parse().unwrap()).unwrap();
+                rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
+    let site = Site::of_three();
+    site.put(1);
+    site.until_repaired();
+    let disk = site.disk(2, "a2");
+    assert!(site.admin(&format!("why {disk}")).succeeds().stdout.contains("storage-2 in"));
+    assert!(site.admin(&format!("nodes {disk}/")).succeeds().stdout.contains("storage-2 at"));
+    site.admin("drain m2:/elsewhere").fails(3, "there is no disk m2:/elsewhere");
+
+    fs::rename(site.path("a2"), site.path("gone")).unwrap();
+    fs::create_dir(site.path("a2")).unwrap();
+    site.kill_node(2, 2);
+    let problem = site.problem("disk_failed");
+    assert!(problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")), "{problem}");
+    assert_eq!(problem["command"], format!("dfs-cli disks replace {}", site.path("a2").display()));
+    site.until_state("storage-2", "dead");
+    assert!(!site.problems().contains(&"storage_nodes_degraded".to_owned()));
+    let why = site.admin("why storage-2").succeeds().stdout;
+    assert!(why.contains("has failed") && why.contains("disks replace") && !why.contains("0 errors"), "{why}");
+    assert!(!why.contains("nodes remove"), "{why}");
+
+    site.run(2, &format!("disks replace {disk} --same-disk")).succeeds();
+    site.until_healthy();
+    site.check(1);
+}
+
+#[test]
+fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
+    let site = Site::of_three();
+    site.join(4, &site.invite("storage"), "--data a4").succeeds();
+    site.start(4);
+    site.until_whole(3, 4);
+    site.admin("settings set rebalance_mib_per_s=0").succeeds();
+    (1..=3).for_each(|seed| site.put(seed));
+    site.until_healthy();
+    site.disk(3, "a3");
+    let made = || site.json("status")["repair"]["copies_made"].as_u64();
+    wait_until("the leader knows about repair", || made().is_some());
+
+    // The host has one disk, so only the announcement of its service says that it returns.
+    site.stop(3);
+    wait_until("repair waits", || site.admin("status").stdout.contains("waiting: a host with a copy is expected back"));
+    let message = site.problem("host_down")["message"].as_str().unwrap().to_owned();
+    assert!(message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair waits"), "{message}");
+    assert!(site.problems().iter().all(|kind| !kind.ends_with("nodes_degraded")), "{:?}", site.problems());
+    let before = made();
+    site.start(3);
+    site.until_healthy();
+    assert!(made() <= before);
+
+    site.admin("maintenance --host m3").succeeds();
+    site.stop(3);
+    site.until_state("storage-3", "dead");
+    assert!(!site.problems().contains(&"host_down".to_owned()));
+    site.admin("maintenance --host m3 --cancel").succeeds();
+    site.admin("settings set host_repair_delay_ms=0s").succeeds();
+    site.until_repaired();
+}
+
+#[test]
+fn one_command_changes_the_address_of_a_machine() {
+    let site = Site::founded("a1");
+    site.join(2, &site.invite("storage"), "--data a2").succeeds();
+    site.start(2);
+    site.until_whole(1, 2);
+    site.put(1);
+    site.run(2, "set-address 203.0.113.7").fails(2, "and not 203.0.113.7");
+
+    site.run(2, &format!("set-address {}", site.address(12))).succeeds();
+    wait_until("the storage node has moved", || site.admin("nodes").stdout.contains(&site.address(12)));
+    // The only metadata node moves too. The client file follows, and the other machine is told.
+    let advice = site.run(1, &format!("set-address {}", site.address(11))).succeeds().stderr;
+    site.run(2, advice.rsplit("dfs-cli ").next().unwrap()).succeeds();
+    wait_until("the metadata node has moved", || {
+        site.json("nodes")["metadata"][0]["address"] == format!("{}:7001", site.address(11))
+    });
+    site.until_whole(1, 2);
+    site.put(2);
+    site.check(1);
+
+    let settings = site.path("m2/machine.toml");
+    site.stop(2);
+    fs::write(&settings, fs::read_to_string(&settings).unwrap().replace(&site.address(12), "203.0.113.7")).unwrap();
+    let report = site.run(2, "doctor").stdout;
+    assert!(
+        report.contains("no longer has 203.0.113.7") && report.contains("set-address") && !report.contains("firewall"),
+        "{report}"
+    );
+}
+
+#[test]
+fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
+    let site = Site::founded("a1");
+    let invitation = site.invite("storage");
+    site.stop(1);
+    site.join(2, &invitation, "--data a2").fails(5, "is an address of this machine itself");
+}
+
+/// Loses the only machine with a metadata node, and recovers on `machine` with these options.
+fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
+    let site = Site::founded("a1");
+    let invitation = site.invite("storage --uses 3");
+    for other in 2..=4 {
+        site.join(other, &invitation, &format!("--data a{other}")).succeeds();
+        site.start(other);
+    }
+    site.until_whole(1, 4);
+    site.put(1);
+    site.until_repaired();
+    site.admin("meta backup saved").succeeds();
+    site.stop(1);
+    ["m1", "a1"].iter().for_each(|lost| fs::remove_dir_all(site.path(lost)).unwrap());
+    if machine <= 4 {
+        site.stop(machine);
+        site.run(machine, "meta recover --lost metadata-1").fails(2, "restore a backup here");
+    }
+
+    let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 --client-file new.toml";
+    let advice = site.run(machine, &format!("{line} {}", options(&site))).succeeds().stderr;
+    let command = advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
+    (2..=4)
+        .filter(|other| *other != machine)
+        .for_each(|other| drop(site.run(other, &format!("set-address{command}")).succeeds()));
+    site.start(machine);
+    fs::rename(site.path("new.toml"), site.path("home/.config/dfs/client.toml")).unwrap();
+    wait_until("the cluster responds", || site.admin("nodes").code == 0);
+    site.admin("certs admit --without storage-1").succeeds();
+    site.admin("meta remove metadata-1").succeeds();
+    site.until_state("storage-1", "dead");
+    (2..=4).for_each(|node| site.until_state(&format!("storage-{node}"), "alive"));
+    site.check(1);
+    site.admin("nodes remove --host m1").succeeds();
+    site.admin("certs rotate --recovery-key recovery.key").succeeds();
+    site.put(2);
+    site.until_healthy();
+    site.run(machine, "disks add b --same-disk").succeeds();
+    site.until_whole(1, 4);
+}
+
+#[test]
+fn the_metadata_is_recovered_on_a_machine_that_had_only_disks() {
+    recover_elsewhere(2, |_| String::new());
+}
+
+#[test]
+fn the_metadata_is_recovered_on_a_new_machine() {
+    recover_elsewhere(9, |site| format!("--address {}", site.address(9)));
+}
+
+#[test]
+fn a_disk_is_not_removed_if_the_others_have_no_room() {
+    let site = Site::of_three();
+    site.run(3, "disks add b3 --same-disk").succeeds();
+    site.until_whole(3, 4);
+    site.put(1);
+    site.until_repaired();
+    site.stop(3);
+    let settings = site.path("m3/machine.toml");
+    let text =
+        fs::read_to_string(&settings).unwrap().replace("reserve_bytes = \"0\"", "reserve_bytes = \"1000000GiB\"");
+    fs::write(settings, text).unwrap();
+    site.start_unchanged(3);
+    site.problem("storage_disks_full");
+    let nodes = site.json("nodes");
+    let fullest = (2..4).max_by_key(|place| nodes["storage"][place]["used_bytes"].as_u64()).unwrap() + 1;
+    site.run(3, &format!("disks remove storage-{fullest}")).fails(6, "the other disks lack about");
+    assert!(!site.problems().contains(&"storage_nodes_draining".to_owned()));
+}
+
+#[test]
+fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
+    let cluster = Cluster::empty();
+    cluster.launcher(&["up", "-d", "--hosts", "4", "-s", "3"]).fails(2, "cannot be on 4 hosts");
+    cluster.launcher(&["up", "-d", "--hosts", "3", "-s", "6"]).succeeds();
+    let gateway = || cluster.json(&["status"])["gateways"][0]["state"].clone();
+    wait_until("the gateway is reported", || gateway() == "running");
+    assert!(cluster.run(&["status"]).stdout.contains("gateway-1 on h1 is running"));
+    let hosts = |role: &str| {
+        Value::from_iter(cluster.json(&["nodes"])[role].as_array().unwrap().iter().map(|node| node["host"].clone()))
+    };
+    assert_eq!(hosts("storage"), serde_json::json!(["h1", "h1", "h2", "h2", "h3", "h3"]));
+    wait_until("all hosts have reported", || hosts("metadata") == serde_json::json!(["h1", "h2", "h3"]));
+
+    let get = |address: &str, path: &str| {
+        let (mut stream, mut reply) = (TcpStream::connect(address).unwrap(), String::new());
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n")
+            .and_then(|()| stream.read_to_string(&mut reply))
+            .unwrap();
+        reply.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    let first = cluster.address("metadata-1");
+    let targets = || serde_json::from_str::<Vec<Value>>(&get(&first, "/targets")).unwrap_or_default();
+    wait_until("all nodes are targets", || targets().len() == 9);
+    for target in targets() {
+        let (role, number) = target["labels"]["instance"].as_str().unwrap().split_once('-').unwrap();
+        let metrics = get(target["targets"][0].as_str().unwrap(), "/metrics");
+        assert!(metrics.contains(&format!("role=\"{role}\",node=\"{number}\"")), "{target}");
+    }
+
+    // The service does not start a node that was stopped.
+    cluster.launcher(&["kill", "gateway-1"]).succeeds();
+    wait_until("the gateway is down", || gateway() == "down");
+    assert!(cluster.run(&["status"]).stdout.contains("no S3 requests are served by gateway-1 on h1"));
+    cluster.launcher(&["restart", "gateway-1"]).succeeds();
+    wait_until("the gateway is back", || gateway() == "running");
+}
+
+#[test]
+fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
+    let cluster = Cluster::start(1, 1);
+    cluster.launcher(&["down"]).succeeds();
+    fs::write(cluster.settings_file("storage-1"), "node = 1\n").unwrap();
+    cluster.launcher(&["up", "-d"]).fails(1, "storage-1 ended while it was starting; last log message: ");
+    let status: Value = serde_json::from_str(&cluster.launcher(&["status", "--json"]).succeeds().stdout).unwrap();
+    assert!(status["nodes"].as_array().unwrap().iter().all(|node| node["pid"].is_null()), "{status}");
+}

@@ -6,7 +6,7 @@ use crate::fault::FaultKind::{EmptyDisk, PowerCut, SlowLink, StallingDisk, Unplu
 use crate::stage::Nodes::{Host, Storage};
 use dfs_core::health::Severity;
 use dfs_core::repair::WaitReason;
-use dfs_core::settings::SettingKey::{BackupIntervalMs, WriteDomainsMax};
+use dfs_core::settings::SettingKey::{BackupIntervalMs, HostRepairDelayMs, WriteDomainsMax};
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
 pub(super) fn all() -> Vec<Story> {
@@ -131,6 +131,7 @@ async fn single_host(stage: &Stage<'_>) {
 }
 
 async fn host_dead(stage: &Stage<'_>) {
+    stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
     stage.inject(PowerCut, Host(3)).await;

@@ -9,7 +9,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: host_down
-          summary: "the host {{ $labels.host }} is down; repair replaces its copies"
+          summary: "the host {{ $labels.host }} is down; see dfs-cli status"
       - alert: DfsDiskFailed
         expr: max by (disk) (dfs_disk_failed) > 0
         for: 1m
@@ -25,7 +25,7 @@ groups:
           problems: gateways_down
           summary: "an S3 gateway does not run; see dfs-cli status"
       - alert: DfsNoGateway
-        expr: max(dfs_gateways{state="down"}) > 0 and max(dfs_gateways{state="running"}) == 0 unless on () dfs_maintenance == 1
+        expr: max(dfs_gateways{state="down"}) > 0 and max(dfs_gateways{state="running"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -133,14 +133,14 @@ groups:
           problems: chunks_unavailable
           summary: "chunks have no live, intact copy; dfs-cli fsck --unavailable names the files"
       - alert: DfsRepairStuck
-        expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0 unless on () (dfs_host_down or dfs_maintenance == 1)
+        expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0 unless on () dfs_maintenance == 1
         for: 15m
         labels: {severity: ticket}
         annotations:
           problems: chunks_under_replicated chunks_with_last_copy chunks_unavailable
           summary: "chunks have too few copies and repair is not progressing; see dfs-cli status"
       - alert: DfsStoreTakesNoChunks
-        expr: dfs_store_refuses_chunks == 1 unless on () dfs_disk_failed
+        expr: dfs_store_refuses_chunks == 1 unless on (instance) label_replace(dfs_disk_failed, "instance", "$1", "disk", "(.*)")
         for: 5m
         labels: {severity: ticket}
         annotations:

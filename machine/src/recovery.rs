@@ -70,6 +70,10 @@ impl Recovery {
 
     /// Recovers the metadata node of a machine. With the recovery key, the machine first gets valid certificates.
     pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<Recovered, Failure> {
+        // A new machine has to name all metadata nodes as lost. Without that, this one has probably had one of them.
+        if self.lost.is_empty() {
+            directory.read()?;
+        }
         let _lock = directory.lock().await?;
         let known = directory.check_initialised().and_then(|()| directory.find())?;
         if !self.is_dry() && directory.service_lock().is_held()? {
@@ -92,14 +96,26 @@ impl Recovery {
             (Some(file), Some(node)) => (file, node),
             (known, _) => self.add_node(world, directory, known).await?,
         };
-        if let Some(root) = &self.root {
-            root.renew_machine(world, directory, &file)?;
-        }
-        let settings = directory.settings((&file, &node), |sources| NodeSettings::load(Role::Metadata, sources))?;
-        let choose = || self.admin.choose(world, &settings, self.root.as_ref().map(|root| (root, &*file.name)));
-        let admin = if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
-        let state = self.recover(&settings, directory.program, cluster, admin.as_ref()).await?;
-        let mut recovered = Recovered { state, settings, is_new, admin, unfinished: None };
+        let recover = async {
+            if let Some(root) = &self.root {
+                root.renew_machine(world, directory, &file)?;
+            }
+            let settings = directory.settings((&file, &node), |sources| NodeSettings::load(Role::Metadata, sources))?;
+            let choose = || self.admin.choose(world, &settings, self.root.as_ref().map(|root| (root, &*file.name)));
+            let admin = if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
+            let state = self.recover(&settings, directory.program, cluster, admin.as_ref()).await?;
+            if cluster.is_none() {
+                self.check_new_machine(&state, &file)?;
+            }
+            Ok(Recovered { state, settings, is_new, admin, unfinished: None })
+        };
+        let mut recovered = recover.await.inspect_err(|_: &Failure| {
+            // The first failure is the one to report, and a repeated command removes what is left.
+            if is_new {
+                let _ = std::fs::remove_dir_all(directory.data_of(&node).unwrap_or_default());
+                let _ = if cluster.is_none() { directory.forget(&file) } else { directory.remove_identity(node.name) };
+            }
+        })?;
         if self.is_dry() {
             return Ok(recovered);
         }
@@ -116,6 +132,18 @@ impl Recovery {
             .and(saved)
             .err();
         Ok(recovered)
+    }
+
+    /// Compares the recovery key and the name of a machine that was in no cluster with the metadata.
+    fn check_new_machine(&self, state: &RecoveredState, file: &MachineFile) -> Result<(), Failure> {
+        if let Some(root) = &self.root {
+            root.check_issuer(state.issuer.as_deref())?;
+        }
+        if state.hosts.contains(&file.name) {
+            return Err(Failure::new(FailureKind::AlreadyExists, format_args!("the cluster has a host {}", file.name))
+                .hint("choose another name; to be that host again, copy its machine.toml from one of its data disks"));
+        }
+        Ok(())
     }
 
     /// Describes the machine with a new metadata node. Nothing is written to `machine.toml` yet.

@@ -13,6 +13,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, describe};
 use dfs_transport::identity::{Identity, IdentityPart};
 use dfs_transport::key::OwnKey;
+use dfs_transport::key::certificates_pem;
 use dfs_transport::world::World;
 use std::path::Path;
 
@@ -116,6 +117,12 @@ impl RecoveryKey {
     pub fn admin_identity(&self, world: &World, name: &str, key: OwnKey) -> Result<Identity, Failure> {
         let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
         Ok(Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key).map_err(ClientError::from)?)
+    }
+
+    /// Fails unless this key has signed the certificate of a cluster's issuer, given in DER.
+    pub(crate) fn check_issuer(&self, certificate: Option<&[u8]>) -> Result<(), Failure> {
+        let is_own = certificate.is_some_and(|der| self.0.has_issued(&certificates_pem(&[der.to_vec()])));
+        if is_own { Ok(()) } else { Err(foreign().hint("use the one that `dfs-cli init` wrote")) }
     }
 
     /// Writes new certificates for a host and all its nodes. They keep their keys, and get new ones for those that are lost.

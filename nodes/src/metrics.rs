@@ -277,14 +277,23 @@ fn hosts(metrics: &mut MetricsSnapshot, cluster: &ClusterSummary) {
         "node",
         members.map(|node| (NodeName::metadata(node).to_string(), true)),
     );
-    let gateways = [("running", true), ("down", false)]
-        .map(|(word, runs)| (word, cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(runs)).count()));
-    metrics.labelled(Gauge, "dfs_gateways", "S3 gateways of machines.", "state", gateways);
+    let running = cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(true)).count();
+    let gateways =
+        [("running", running), ("down", cluster.gateways.iter().filter(|gateway| gateway.is_missing()).count())];
+    metrics.labelled(
+        Gauge,
+        "dfs_gateways",
+        "S3 gateways of machines. One in maintenance is not down.",
+        "state",
+        gateways,
+    );
     let has_maintenance = cluster.storage_troubled.iter().any(|node| matches!(node.mode, NodeMode::Maintenance { .. }));
     metrics.gauge(
         "dfs_maintenance",
         "1 while a node is in maintenance.",
-        has_maintenance || !cluster.excused_members.is_empty(),
+        has_maintenance
+            || !cluster.excused_members.is_empty()
+            || cluster.gateways.iter().any(|gateway| gateway.is_excused),
     );
 }
 

@@ -104,18 +104,54 @@ fn a_key_that_others_can_read_is_refused() {
 /// Tests promise A94 (`docs/PROMISES.md`).
 #[test]
 fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
-    let cluster = Cluster::start(1, 1);
-    let renew = |days| {
+    // A cluster that signs certificates would renew them at once, so these nodes have an authority of their own.
+    let cluster = Cluster::empty();
+    let (scratch, metadata) = (cluster.scratch(), cluster.free_address());
+    let command = |line: &str| {
         let mut command = executable();
-        command.args(["certs", "renew", "--days", days, "--dir"]).arg(cluster.path().join("certs"));
-        CommandResult::run(command).succeeds();
+        command.args(line.split(' ')).current_dir(scratch.path());
+        command
     };
-    let warns = || cluster.run(&["status"]).stdout.contains("is valid only until");
-    renew("10");
-    wait_until("status warns", warns);
+    CommandResult::run(command("certs dev --dir certs")).succeeds();
+    let node = |role: &str, address: &str, start: &str| {
+        let files =
+            format!("--data {role} --ca certs/ca.pem --certificate certs/{role}-1.pem --key certs/{role}-1.key");
+        let parent = std::process::id();
+        let mut node =
+            command(&format!("node {role} --node 1 --listen {address} {files} {start} --end-with-parent {parent}"));
+        node.stderr(std::fs::File::create(scratch.path().join(format!("{role}.log"))).unwrap()).spawn().unwrap()
+    };
+    let nodes = [
+        node("metadata", &metadata, &format!("--init --members 1={metadata}")),
+        node("storage", &cluster.free_address(), &format!("--join --metadata {metadata} --reserve-bytes 0")),
+    ];
+    let files = "ca = 'certs/ca.pem'\ncertificate = 'certs/client.pem'\nkey = 'certs/client.key'";
+    std::fs::write(scratch.path().join("client.toml"), format!("addresses = ['{metadata}']\n{files}")).unwrap();
+    let status = || CommandResult::run(command("status --cluster ./client.toml")).stdout;
+    let log = || std::fs::read_to_string(scratch.path().join("storage.log")).unwrap();
+    wait_until("both nodes run", || status().contains("1 of 1 alive"));
+
+    CommandResult::run(command("certs renew --days 10 --dir certs")).succeeds();
+    wait_until("status warns", || status().contains("is valid only until"));
+    wait_until("the node warns", || log().contains("is valid only until"));
+    CommandResult::run(command("certs renew --days 365 --dir certs")).succeeds();
+    wait_until("status no longer warns", || {
+        let status = status();
+        status.contains("1 of 1 alive") && !status.contains("is valid only until")
+    });
+    for mut node in nodes {
+        node.kill().and_then(|()| node.wait()).unwrap();
+    }
+}
+
+/// The certificates of the nodes of a local cluster are those that their machine has.
+#[test]
+fn the_certificates_of_a_local_cluster_can_be_renewed_by_hand() {
+    let cluster = Cluster::start(1, 1);
+    let directory = cluster.path().join("certs");
+    cluster.run(&["certs", "renew", "--days", "10", "--dir", directory.to_str().unwrap()]).succeeds();
     wait_until("the node warns", || cluster.launcher(&["logs", "storage-1"]).stdout.contains("is valid only until"));
-    renew("365");
-    wait_until("status no longer warns", || !warns());
+    cluster.put("file", b"content");
 }
 
 /// Tests promises A120 and A123 (`docs/PROMISES.md`).

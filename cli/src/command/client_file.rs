@@ -3,6 +3,7 @@
 //! Issuing has two steps, so that a command can check everything before it changes the cluster.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::connect::ClusterChoice;
 use crate::view::output::NOTES;
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
@@ -10,7 +11,7 @@ use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
-use dfs_lab::client_file::{ClientFileRequest, PreparedClientFile};
+use dfs_lab::client_file::{ClientFileRequest, PreparedClientFile, authority_directory};
 use dfs_transport::world::World;
 use std::path::PathBuf;
 
@@ -54,6 +55,16 @@ impl ClientFileArgs {
         let own = ClusterFile::find(&cluster.path()?).map_err(ClientError::from)?;
         self.request().prepare(world, own, id, role, name)
     }
+}
+
+/// Returns the directory of the cluster's authority, if its key is on this machine.
+pub fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
+    authority_directory(&ClusterFile::find(&cluster.path().ok()?).ok()?)
+}
+
+/// Returns true if the cluster signs certificates, and its root key is not at hand, as that of a local cluster is.
+pub fn needs_invitations(cluster: &ClusterChoice, client: &Client) -> bool {
+    client.joining().credentials().is_renewable() && own_authority(cluster).is_none()
 }
 
 #[cfg(test)]

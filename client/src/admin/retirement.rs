@@ -222,7 +222,23 @@ impl Admin {
         nodes: impl IntoIterator<Item = NodeId>,
         until: ClusterTime,
     ) -> Result<Vec<NodeId>, ClientError> {
-        match self.0.leader.ask(&ExcuseMembers { nodes: nodes.into_iter().collect(), until }, Subject::Cluster).await {
+        self.excuse(nodes.into_iter().map(NodeName::metadata).collect(), until).await
+    }
+
+    /// Puts the gateways of a host into maintenance for `time`, or ends it if that is zero. Returns them.
+    pub async fn excuse_gateways(&self, host: &str, time: Duration) -> Result<Vec<NodeName>, ClientError> {
+        let status = self.status().await?;
+        let own = status.gateways.iter().filter(|gateway| gateway.host == host);
+        let own: Vec<_> = own.map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node }).collect();
+        if !own.is_empty() {
+            let until = if time.is_zero() { ClusterTime(0) } else { status.cluster_time.plus(time) };
+            self.excuse(own.clone(), until).await?;
+        }
+        Ok(own)
+    }
+
+    async fn excuse(&self, nodes: Vec<NodeName>, until: ClusterTime) -> Result<Vec<NodeId>, ClientError> {
+        match self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(Vec::new()),
             excused => excused,
         }

@@ -246,7 +246,7 @@ fn about_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &
 
 fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
     let members = if members.is_empty() { String::new() } else { format!(" and {}", metadata_names(members)) };
-    let repair = repair_in.map_or("repair replaces its copies".to_owned(), |time| {
+    let repair = repair_in.map_or("repair replaces its copies where there is room".to_owned(), |time| {
         format!("repair waits for it for another {}", span(time))
     });
     (

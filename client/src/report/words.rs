@@ -96,7 +96,12 @@ pub fn disk_failure(named: &HostDisk) -> String {
 
 /// Says whether a gateway runs.
 pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
-    gateway.is_running.map_or("unknown", |is_running| if is_running { "running" } else { "down" })
+    match gateway.is_running {
+        None => "unknown",
+        Some(true) => "running",
+        Some(false) if gateway.is_excused => "in maintenance",
+        Some(false) => "down",
+    }
 }
 
 /// Quotes a text for the shell, if it needs that.

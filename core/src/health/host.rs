@@ -65,14 +65,11 @@ impl ObservedHosts<'_> {
                 found.push((Problem::HostDown(outage), disks.iter().map(|disk| disk.address.node).collect()));
                 continue;
             }
-            let works = |disk: &StorageNodeInfo| {
-                disk.health == Health::Alive && disk.load.is_some_and(|load| !load.refuses_chunks)
-            };
-            let failed = in_service().filter(|disk| disk.disk_fault().is_some() && !works(disk));
+            let failed = in_service().filter(|disk| disk.disk_fault().is_some());
             found.extend(failed.map(|disk| (Problem::DiskFailed(disk.address.node), vec![disk.address.node])));
         }
         let (mut problems, explained): (Vec<_>, Vec<Vec<_>>) = found.into_iter().take(TROUBLED_NODES_MAX).unzip();
-        let down = self.gateways.iter().filter(|it| it.is_running == Some(false) && !away.contains(&it.host));
+        let down = self.gateways.iter().filter(|it| it.is_missing() && !away.contains(&it.host));
         let down: Vec<_> = down.map(|gateway| gateway.address.node).take(TROUBLED_NODES_MAX).collect();
         problems.extend((!down.is_empty()).then_some(Problem::GatewaysDown(down)));
         HostProblems { problems, explained: explained.into_iter().flatten().collect() }

@@ -1,6 +1,7 @@
 //! The nodes of the cluster, and what operators decide about it: the modes of storage nodes, and the settings.
 
 use crate::id::NodeId;
+use crate::id::NodeName;
 use crate::settings::SettingChange;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -66,8 +67,8 @@ pub struct SetNodeMode {
 /// This only keeps a further maintenance from taking the majority. It does not affect Raft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcuseMembers {
-    /// The metadata nodes.
-    pub nodes: Vec<NodeId>,
+    /// The metadata nodes and gateways.
+    pub nodes: Vec<NodeName>,
     /// The end of their maintenance. A time that has passed cancels it.
     pub until: ClusterTime,
 }

@@ -62,8 +62,12 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
         traffic.record(WallTime(NOW.0 - 900_000 + second * 1000), Some(sample));
     }
     let summary = summary().diagnosed();
-    let gateways =
-        vec![GatewayInfo { address: storage_node(7).address, host: name.to_owned(), is_running: Some(false) }];
+    let gateways = vec![GatewayInfo {
+        address: storage_node(7).address,
+        host: name.to_owned(),
+        is_running: Some(false),
+        is_excused: false,
+    }];
     let mut growth = Growth::default();
     growth.record(WallTime(NOW.0 - 3_600_000), 0);
     growth.record(NOW, 1 << 20);

@@ -107,6 +107,10 @@ pub struct RecoveredState {
     pub silent_storage: usize,
     /// True if clients wait for the revocation lists of the storage nodes, and unknown keys for admission. That needs format level 2.
     pub guards_keys: bool,
+    /// The certificate in DER with which the cluster has signed last; absent if it does not sign.
+    pub issuer: Option<Vec<u8>>,
+    /// The names of the hosts that have joined.
+    pub hosts: Vec<String>,
 }
 
 /// Why the metadata cannot be recovered.
@@ -214,6 +218,8 @@ impl RecoverRaft<'_> {
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
         let guards_keys = meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
+        let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
+        let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         drop(view);
         if restores && self.cluster.is_some_and(|own| own != cluster.id) {
             drop(machine.close());
@@ -235,6 +241,8 @@ impl RecoverRaft<'_> {
             log_damaged,
             silent_storage: 0,
             guards_keys,
+            issuer,
+            hosts,
         };
         if !matches!(source, RecoverySource::DryRun) {
             let storage: Vec<NodeRecord> = storage.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();

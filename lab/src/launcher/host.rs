@@ -40,7 +40,13 @@ impl Launcher {
     /// Creates the files that a cluster needs before its nodes can join or start, and renews certificates that are about to expire.
     pub(super) async fn prepare<'l>(&'l self, record: &'l ClusterRecord) -> Result<Hosts<'l>, Failure> {
         let certificates = CertificateDirectory::new(&self.layout.certificates(), self.program.notes);
-        if record.cluster.is_none() && !self.layout.certificates().exists() {
+        if !self.layout.certificates().join("ca.pem").exists() {
+            if record.cluster.is_some() {
+                return Err(Failure::new(FailureKind::NotFound, "the certificates of this cluster are gone")
+                    .hint("put the directory `certs` back, or start over with `dfs-cli cluster down --purge`"));
+            }
+            // An interrupted first start may have written only the key.
+            let _ = std::fs::remove_file(self.layout.certificates().join("ca.key"));
             certificates.create_root(&self.world)?;
         }
         let hosts =

@@ -27,7 +27,7 @@ pub struct ServiceDisk {
     /// The label that the directory must have.
     pub label: DiskLabel,
     /// The directory of a node of a local cluster.
-    pub(super) home: Option<PathBuf>,
+    pub home: Option<PathBuf>,
 }
 
 impl ServiceDisk {

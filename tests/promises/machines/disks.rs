@@ -11,14 +11,15 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 
 /// Returns the process of a storage node.
-fn process(site: &Site, machine: u8, node: u64) -> Pid {
+pub(super) fn process(site: &Site, machine: u8, node: u64) -> Pid {
     process_of(site, machine, "storage", node)
 }
 
 fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
-    let wanted = format!("node\0{role}\0--node\0{node}\0--machine\0{}\0", site.path(&format!("m{machine}")).display());
+    let directory = site.path(&format!("m{machine}"));
+    let wanted = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
     let is_it = |entry: &fs::DirEntry| {
-        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted))
+        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| wanted.iter().all(|part| line.contains(part)))
     };
     let found = fs::read_dir("/proc").unwrap().flatten().find(is_it).expect("the node runs");
     Pid::from_raw(found.file_name().to_str().unwrap().parse().unwrap()).unwrap()

@@ -2,10 +2,12 @@
 
 use super::Site;
 use crate::cluster::{Cluster, wait_until};
+use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 
 impl Site {
     /// Returns the name of a disk of a machine in the cluster, once the cluster knows it.
@@ -24,18 +26,6 @@ impl Site {
     fn until_healthy(&self) {
         wait_until("the cluster is healthy", || self.json("status")["verdict"] == "healthy");
     }
-
-    fn kill_node(&self, machine: u8, id: u64) {
-        let parts = [format!("node storage --node {id} "), self.path(&format!("m{machine}")).display().to_string()];
-        let is_it = |line: &str| parts.iter().all(|part| line.contains(part));
-        for entry in fs::read_dir("/proc").unwrap().flatten() {
-            let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            if is_it(&String::from_utf8_lossy(&line).replace('\0', " ")) {
-                let pid = rustix::process::Pid::from_raw(entry.file_name().to_str().unwrap().parse().unwrap()).unwrap();
-                rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
-            }
-        }
-    }
 }
 
 #[test]
@@ -50,7 +40,7 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
 
     fs::rename(site.path("a2"), site.path("gone")).unwrap();
     fs::create_dir(site.path("a2")).unwrap();
-    site.kill_node(2, 2);
+    kill_process(super::disks::process(&site, 2, 2), Signal::KILL).unwrap();
     let problem = site.problem("disk_failed");
     assert!(problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")), "{problem}");
     assert_eq!(problem["command"], format!("dfs-cli disks replace {}", site.path("a2").display()));
@@ -130,6 +120,41 @@ fn one_command_changes_the_address_of_a_machine() {
 }
 
 #[test]
+fn the_cluster_does_not_hear_the_clone_of_a_machine() {
+    let site = Site::founded("a1");
+    site.join(2, &site.invite("storage"), "--data a2").succeeds();
+    site.start(2);
+    site.until_whole(1, 2);
+    let disk = site.disk(2, "a2");
+    assert!(Command::new("cp").arg("-a").args([site.path("m2"), site.path("m3")]).status().unwrap().success());
+    let settings = site.path("m3/machine.toml");
+    let text = fs::read_to_string(&settings).unwrap().replace("/a2", "/a3").replace(&site.address(2), &site.address(3));
+    fs::write(settings, text).unwrap();
+    site.start(3);
+    // The service tests the disk only after its first report.
+    wait_until("the clone has reported", || site.log(3).contains("the disk of storage-2 has failed"));
+    site.stop(3);
+    assert!(site.admin("nodes").stdout.contains(&disk));
+}
+
+#[test]
+fn a_first_start_that_was_killed_early_can_be_repeated() {
+    let cluster = Cluster::start(1, 1);
+    cluster.launcher(&["down"]).succeeds();
+    fs::remove_file(cluster.path().join("certs/ca.pem")).unwrap();
+    cluster.launcher(&["up", "-d"]).fails(3, "the certificates of this cluster are gone");
+    ["hosts", "nodes"].iter().for_each(|later| fs::remove_dir_all(cluster.path().join(later)).unwrap());
+    ["pem", "key"]
+        .iter()
+        .for_each(|kind| fs::remove_file(cluster.path().join(format!("certs/client.{kind}"))).unwrap());
+    let record = cluster.path().join("cluster.toml");
+    let lines = fs::read_to_string(&record).unwrap();
+    fs::write(record, lines.split_inclusive('\n').filter(|line| !line.starts_with("cluster =")).collect::<String>())
+        .unwrap();
+    cluster.launcher(&["up", "-d"]).succeeds();
+}
+
+#[test]
 fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
     let site = Site::founded("a1");
     let invitation = site.invite("storage");
@@ -157,6 +182,16 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
     }
 
     let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 --client-file new.toml";
+    if machine > 4 {
+        site.run(8, &format!("init --address {} --recovery-key other.key --client-file other.toml", site.address(8)))
+            .succeeds();
+        let line = format!("{line} {}", options(&site));
+        site.run(machine, &line.replace("recovery.key", "other.key")).fails(2, "the recovery key of another cluster");
+        site.run(machine, &format!("{line} --name m2")).fails(4, "the cluster has a host m2");
+        let left =
+            fs::read_dir(site.path("m9")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        assert_eq!(left.filter(|name| !name.ends_with("lock")).collect::<Vec<_>>(), [""; 0]);
+    }
     let advice = site.run(machine, &format!("{line} {}", options(&site))).succeeds().stderr;
     let command = advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
     (2..=4)
@@ -242,6 +277,11 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     wait_until("the gateway is down", || gateway() == "down");
     assert!(cluster.run(&["status"]).stdout.contains("no S3 requests are served by gateway-1 on h1"));
+    cluster.run(&["maintenance", "--host", "h1"]).succeeds();
+    assert_eq!(gateway(), "in maintenance");
+    assert!(!cluster.run(&["status"]).stdout.contains("no S3 requests"));
+    cluster.run(&["maintenance", "--host", "h1", "--cancel"]).succeeds();
+    assert_eq!(gateway(), "down");
     cluster.launcher(&["restart", "gateway-1"]).succeeds();
     wait_until("the gateway is back", || gateway() == "running");
 }

@@ -22,7 +22,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     site.run(4, "leave --yes --force").succeeds();
 
     site.stop(2);
-    wait_until("the member is silent", || site.problems().iter().any(|kind| kind == "metadata_nodes_degraded"));
+    wait_until("the member is silent", || site.problems().iter().any(|kind| kind == "host_down"));
     site.run(3, "leave --yes").fails(6, "no majority without metadata-3");
     // Promise A90. One copy is enough for uploads here, so only the majority is at stake.
     site.admin("maintenance --host m3").fails(6, "metadata-3 is needed: without it, the cluster would stop");

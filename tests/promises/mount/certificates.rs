@@ -21,6 +21,7 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     let mounted = Mounted::new(Arc::clone(&cluster), &["--cluster", file]);
     mounted.run("echo 1 >before");
     wait_until("the mount warns", || mounted.log().contains("of admin laptop is valid only until"));
+    wait_until("the cluster has renewed it", || mounted.log().contains("renewed the certificate"));
 
     let shown = cluster.run(&["certs", "show", file]).succeeds().stdout;
     let old = shown.lines().find_map(|line| line.strip_prefix("key")).unwrap().trim();

@@ -6,6 +6,7 @@ use dfs_core::format::FormatLevel;
 use dfs_core::host::{DescribedNode, DescribedNodes};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
+use dfs_core::meta::NodeRecord;
 use dfs_core::meta::{self, MetadataError};
 use dfs_core::model::DescribeHost;
 use dfs_core::refusal::Refusal;
@@ -59,17 +60,26 @@ impl NamespaceServer {
         };
         let (stored, name, host) = self.raft.read(read).await?;
         description.nodes.retain(|node| host.nodes.contains_key(&node.name));
+        let storage = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
+        let addresses: BTreeMap<NodeId, _> = storage.map(|node| (node.name.id, node.address.ip())).collect();
+        let status = self.watcher.status(addresses.keys().copied().collect(), deadline).await?;
+        let status: BTreeMap<NodeId, _> = addresses.keys().copied().zip(status).collect();
+        let runs_elsewhere = |record: &NodeRecord| {
+            addresses.get(&record.node).is_some_and(|own| *own != record.address.ip())
+                && status[&record.node].health == Health::Alive
+        };
+        // This is a clone of the machine. One that has moved is heard when its nodes have registered again.
+        if self.raft.storage_nodes().iter().any(runs_elsewhere) {
+            return Ok(Vec::new());
+        }
         self.with_contacts(|contacts, _| match description.is_stopping {
             true => contacts.hosts.remove(&name),
             false => contacts.hosts.insert(name.clone(), (Instant::now(), gateways)),
         });
-        let storage = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
-        let storage: Vec<NodeId> = storage.map(|node| node.name.id).collect();
         if stored.as_ref() != Some(&description) && self.raft.state().level >= FormatLevel::SECOND {
             self.raft.write(DescribeHost { name, description }).await?;
         }
-        let status = storage.iter().zip(self.watcher.status(storage.clone(), deadline).await?);
-        let troubled = status.filter(|(_, status)| {
+        let troubled = status.iter().filter(|(_, status)| {
             matches!(status.health, Health::Suspect | Health::Dead)
                 || status.load.is_some_and(|load| load.refuses_chunks)
         });
@@ -89,7 +99,9 @@ impl NamespaceServer {
         self.with_contacts(|contacts, _| contacts.hosts.keys().cloned().collect())
     }
 
-    pub(super) fn gateways(&self, described: &DescribedNodes) -> Vec<GatewayInfo> {
+    pub(super) async fn gateways(&self, described: &DescribedNodes) -> Result<Vec<GatewayInfo>, Refusal> {
+        let now = self.raft.cluster_time();
+        let excused = self.raft.read_local(move |view| meta::excused_members(view, Role::Gateway, now)).await?;
         let gateways = described.0.values().filter(|it| it.node.name.role == Role::Gateway).take(DESCRIBED_NODES_MAX);
         self.with_contacts(|contacts, has_listened| {
             let describe = |it: &DescribedNode| {
@@ -98,9 +110,10 @@ impl NamespaceServer {
                     address: NodeAddress { node: it.node.name.id, address: it.node.address },
                     host: it.host.clone(),
                     is_running: running.or((has_listened || it.is_stopping).then_some(false)),
+                    is_excused: excused.contains(&it.node.name.id),
                 }
             };
-            gateways.map(describe).collect()
+            Ok(gateways.map(describe).collect())
         })
     }
 }

@@ -9,6 +9,7 @@ use dfs_core::health::{HostProblems, ObservedHosts, Problem};
 use dfs_core::host::DescribedNodes;
 use dfs_core::id::NodeId;
 use dfs_core::id::NodeName;
+use dfs_core::id::Role;
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
@@ -90,7 +91,8 @@ impl NamespaceServer {
         let more = records.len() == NODES_PAGE_MAX;
         let described = self.described_nodes().await?;
         let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, &described);
-        let first = after.is_none().then(|| (self.metadata_nodes(&described), self.gateways(&described).into()));
+        let gateways = self.gateways(&described).await?.into();
+        let first = after.is_none().then(|| (self.metadata_nodes(&described), gateways));
         let (metadata, gateways) = first.unwrap_or_default();
         Ok(NodePage { metadata, storage, more, gateways })
     }
@@ -145,9 +147,10 @@ impl NamespaceServer {
         let leadership = self.raft.leadership();
         let leader = leadership.leader.ok_or(Refusal::Unavailable)?;
         let now = self.raft.cluster_time();
-        let excused_members = self.raft.read_local(move |view| meta::excused_members(view, now)).await?.into();
+        let excused_members =
+            self.raft.read_local(move |view| meta::excused_members(view, Role::Metadata, now)).await?.into();
         let described = self.described_nodes().await?;
-        let (metadata, gateways) = (self.metadata_nodes(&described), self.gateways(&described));
+        let (metadata, gateways) = (self.metadata_nodes(&described), self.gateways(&described).await?);
         let registered: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let storage = self.node_status(&registered, deadline).await?;
         let awaited =

@@ -1,7 +1,7 @@
 //! `users`: adds, changes, shows and removes users, and issues their client files.
 
 use super::{bucket_limit, grant_table, names, principal_name};
-use crate::command::client_file::ClientFileArgs;
+use crate::command::client_file::{ClientFileArgs, needs_invitations};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
@@ -221,7 +221,7 @@ impl AddArgs {
             Err(error) => return Err(error.into()),
             Ok(_) => return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into()),
         }
-        let invites = !self.no_file && client.joining().credentials().is_renewable();
+        let invites = !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
         if invites {
             self.issue.check_invitation()?;
         }
@@ -258,7 +258,7 @@ impl AddArgs {
 impl IssueArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         client.users().show(&self.name).await?;
-        if client.joining().credentials().is_renewable() {
+        if needs_invitations(&self.cluster.choice, client) {
             self.check_invitation()?;
             return self.invite(client).await;
         }

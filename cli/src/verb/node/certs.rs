@@ -5,19 +5,16 @@ mod list;
 mod recovery;
 mod revoke;
 
-use crate::command::connect::ClusterChoice;
 use crate::command::runtime;
 use crate::view::output::{NOTES, print};
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
-use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::{span, utc};
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_lab::certificate;
 use dfs_lab::certificate::CertificateDirectory;
-use dfs_lab::client_file::authority_directory;
 use dfs_lab::launcher::Shape;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
@@ -143,11 +140,6 @@ impl CertsVerb {
             CertsVerb::Revoked(arguments) => arguments.run(&world).await,
         })
     }
-}
-
-/// Returns the directory of the cluster's authority, if its key is on this machine.
-fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
-    authority_directory(&ClusterFile::find(&cluster.path().ok()?).ok()?)
 }
 
 fn owner(certificate: &CertificateSummary) -> String {

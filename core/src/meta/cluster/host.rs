@@ -326,6 +326,14 @@ pub fn described_nodes(view: &dyn StateReader) -> Result<DescribedNodes, StateEr
     Ok(DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?))
 }
 
+/// Returns the names of all hosts.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn host_names(view: &dyn StateReader) -> Result<Vec<String>, StateError> {
+    HOSTS.range(..).keys(view, usize::MAX)
+}
+
 /// Removes a host, and revokes its keys. The leader has checked that it has no member of the metadata cluster.
 ///
 /// The keys of users that were made on it end too, unless the host leaves by itself.

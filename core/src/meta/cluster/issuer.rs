@@ -118,3 +118,11 @@ pub fn is_replaced_member_key(view: &dyn StateReader, key: KeyId, holder: &KeyHo
 pub fn holders(view: &dyn StateReader, after: Option<KeyId>) -> Result<Vec<(KeyId, KeyHolder)>, StateError> {
     HOLDERS.range(..).after_key(after).rows(view, LIST_PAGE_MAX)
 }
+
+/// Returns the certificate of the last issuer in DER, also if its private key is lost.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn issuer_certificate(view: &dyn StateReader) -> Result<Option<Vec<u8>>, StateError> {
+    Ok(ISSUER.get(view, ())?.map(|record| record.certificate))
+}

@@ -3,6 +3,7 @@
 use super::{query, upgrade};
 use crate::build::Build;
 use crate::format::FormatLevel;
+use crate::id::Role;
 use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
 use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::location::{Domains, Location};
@@ -169,16 +170,16 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
 }
 
-/// Returns the metadata nodes that are in maintenance at the time `now`.
+/// Returns the metadata nodes or the gateways that are in maintenance at the time `now`.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn excused_members(view: &dyn StateReader, now: ClusterTime) -> Result<Vec<NodeId>, StateError> {
+pub fn excused_members(view: &dyn StateReader, role: Role, now: ClusterTime) -> Result<Vec<NodeId>, StateError> {
     let excused = EXCUSED_MEMBERS.get(view, ())?.unwrap_or_default().0;
-    Ok(excused.into_iter().filter(|(_, until)| *until > now).map(|(node, _)| node).collect())
+    Ok(excused.into_iter().filter(|(node, until)| node.role == role && *until > now).map(|(node, _)| node.id).collect())
 }
 
-/// Begins or ends the maintenance of metadata nodes, and returns all that are in maintenance.
+/// Begins or ends the maintenance of metadata nodes and gateways, and returns all metadata nodes that are in maintenance.
 pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Result<Vec<NodeId>, MetadataError> {
     let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
     excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
@@ -187,5 +188,5 @@ pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Resu
         return Err(Refusal::TooLarge.into());
     }
     tx.put(EXCUSED_MEMBERS, (), &excused);
-    Ok(excused.0.into_keys().collect())
+    Ok(excused.0.into_keys().filter(|node| node.role == Role::Metadata).map(|node| node.id).collect())
 }

@@ -3,6 +3,7 @@
 use crate::build::Build;
 use crate::checksum::Digest;
 use crate::format::{Added, FormatLevel};
+use crate::id::NodeName;
 use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode, Signer};
@@ -30,9 +31,9 @@ pub struct ClusterRecord {
     pub level: FormatLevel,
 }
 
-/// The end of the maintenance of each metadata node that has one.
+/// The end of the maintenance of each metadata node and gateway that has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExcusedMembers(pub BTreeMap<NodeId, ClusterTime>);
+pub struct ExcusedMembers(pub BTreeMap<NodeName, ClusterTime>);
 
 /// The record of a storage node that has registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -87,6 +87,16 @@ pub struct GatewayInfo {
     pub host: String,
     /// False if it does not run, or its machine is silent. Absent while a new leader has not heard from that machine.
     pub is_running: Option<bool>,
+    /// True while its host is in maintenance.
+    pub is_excused: bool,
+}
+
+impl GatewayInfo {
+    /// Returns true if it does not run, although it should.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.is_running == Some(false) && !self.is_excused
+    }
 }
 
 /// A member of the metadata cluster, as the leader knows it.
@@ -213,10 +223,11 @@ impl StorageNodeInfo {
         HostDisk::label(self.disk.as_ref(), self.address.node)
     }
 
-    /// Returns how the disk of the node has failed, if it has.
+    /// Returns how the disk of the node has failed, if it has. A report about a node that takes chunks is out of date.
     #[must_use]
     pub fn disk_fault(&self) -> Option<&DiskFault> {
-        self.disk.as_ref()?.disk.fault.as_ref()
+        let works = self.health == Health::Alive && self.load.is_some_and(|load| !load.refuses_chunks);
+        self.disk.as_ref()?.disk.fault.as_ref().filter(|_| !works)
     }
 }
 

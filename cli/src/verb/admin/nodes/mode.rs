@@ -179,9 +179,13 @@ impl MaintenanceArgs {
                 if !members.is_empty() {
                     client.admin().excuse_members(members, ClusterTime(0)).await?;
                 }
+                self.excuse_gateways(client, Duration::ZERO).await?;
                 return activate(client, &names_of(&nodes)).await;
             }
             self.begin(client, &ids_of(&nodes), &members).await?;
+            for gateway in self.excuse_gateways(client, self.time).await? {
+                note(format_args!("{gateway} may be away for {} without an alarm", span(self.time)));
+            }
             for node in names_of(&nodes) {
                 note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             }
@@ -192,7 +196,7 @@ impl MaintenanceArgs {
         })
     }
 
-    /// Returns the chosen storage nodes, and the metadata nodes of the chosen hosts. Fails if there are neither.
+    /// Returns the chosen storage nodes, and the metadata nodes of the chosen hosts. Fails if there are neither, nor a gateway.
     async fn nodes(&self, client: &Client) -> Result<(Vec<StorageNodeInfo>, BTreeSet<NodeId>), Failure> {
         let (admin, host) = (client.admin(), self.target.host.as_deref());
         match self.target.nodes(client).await {
@@ -203,10 +207,16 @@ impl MaintenanceArgs {
             // The host may have no disks.
             Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
                 let members = admin.members_beside(host, &[]).await?;
-                if members.is_empty() { Err(failure) } else { Ok((Vec::new(), members)) }
+                let has_gateway = admin.nodes().await?.gateways.iter().any(|gateway| Some(&*gateway.host) == host);
+                if members.is_empty() && !has_gateway { Err(failure) } else { Ok((Vec::new(), members)) }
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    async fn excuse_gateways(&self, client: &Client, time: Duration) -> Result<Vec<NodeName>, Failure> {
+        let Some(host) = &self.target.host else { return Ok(Vec::new()) };
+        Ok(client.admin().excuse_gateways(host, time).await?)
     }
 
     async fn begin(&self, client: &Client, nodes: &[NodeId], members: &BTreeSet<NodeId>) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `certs list`: everything that lets somebody in.
 
-use super::{own_authority, owner, state};
+use super::{owner, state};
+use crate::command::client_file::{needs_invitations, own_authority};
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::view::output::{NOTES, note, print, print_lines};
 use crate::view::table::Table;
@@ -40,9 +41,9 @@ impl ListArgs {
             return list_directory(world, dir);
         }
         let client = ClusterArgs { choice: self.cluster.clone(), timeout: None }.looking_client(world);
-        let is_renewable = client.as_ref().is_ok_and(|client| client.joining().credentials().is_renewable());
+        let is_invited = client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
         let default = || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
-        let authority = own_authority(&self.cluster).or_else(default).filter(|_| !is_renewable && !self.json);
+        let authority = own_authority(&self.cluster).or_else(default).filter(|_| !is_invited && !self.json);
         let Some(dir) = authority else { return self.list_cluster(&client?).await };
         list_directory(world, &dir)?;
         // The certificates are of use also while the cluster is down.

@@ -1,6 +1,7 @@
 //! `certs revoke` and `certs revoked`: the revocation list of a cluster.
 
-use super::{own_authority, owner};
+use super::owner;
+use crate::command::client_file::own_authority;
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
 use crate::command::descent::DescentArgs;

@@ -123,9 +123,8 @@ impl CertificateDirectory {
         let authority = self.valid_authority(world)?;
         let mut renewed = Vec::new();
         for certificate in pem_files(&self.0)? {
-            // What the cluster has signed itself is followed by the certificate of its issuer.
-            let is_own = |pem: &String| pem.rfind("-----BEGIN").is_some_and(|last| authority.has_issued(&pem[last..]));
-            let old = read(&certificate).ok().filter(is_own).and_then(|pem| describe(&pem).ok());
+            let old =
+                read(&certificate).ok().filter(|pem| is_root_of(&authority, pem)).and_then(|pem| describe(&pem).ok());
             let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
             let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
             let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
@@ -209,6 +208,11 @@ impl CertificateDirectory {
         }
         Ok(())
     }
+}
+
+/// Returns true if `authority` has signed the last certificate in `chain`. What a cluster has signed itself is followed by its issuer.
+pub(crate) fn is_root_of(authority: &Authority, chain: &str) -> bool {
+    chain.rfind("-----BEGIN").is_some_and(|last| authority.has_issued(&chain[last..]))
 }
 
 /// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.

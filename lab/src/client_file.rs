@@ -1,7 +1,7 @@
 //! Issues client files with an authority of one's own. A file is prepared first, so that a command can check everything before it
 //! changes the cluster.
 
-use crate::certificate::{CertificateDirectory, DAY};
+use crate::certificate::{CertificateDirectory, DAY, is_root_of};
 use dfs_client::cluster::{ClusterFile, Pem};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::rfc3339;
@@ -50,7 +50,7 @@ impl ClientFileRequest {
         let directory = CertificateDirectory::new(&ca_dir, self.notes);
         let authority = directory.valid_authority(world)?;
         let ca = own.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
-        if !authority.has_issued(&own.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?) {
+        if !is_root_of(&authority, &own.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?) {
             let message = format!("the authority in {} is not that of this cluster", ca_dir.display());
             return Err(Failure::new(FailureKind::Usage, message).hint("choose another directory with --ca-dir"));
         }

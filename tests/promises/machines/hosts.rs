@@ -183,8 +183,14 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
 
     let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 --client-file new.toml";
     if machine > 4 {
-        site.run(8, &format!("init --address {} --recovery-key other.key --client-file other.toml", site.address(8)))
-            .succeeds();
+        site.run(
+            8,
+            &format!(
+                "init --data a8 --same-disk --address {} --recovery-key other.key --client-file other.toml",
+                site.address(8)
+            ),
+        )
+        .succeeds();
         let line = format!("{line} {}", options(&site));
         site.run(machine, &line.replace("recovery.key", "other.key")).fails(2, "the recovery key of another cluster");
         site.run(machine, &format!("{line} --name m2")).fails(4, "the cluster has a host m2");

@@ -89,7 +89,7 @@ impl RecoverArgs {
         let admin =
             AdministratorChoice { named: self.admin, new: self.client_file, own: ClusterChoice::default().path().ok() };
         let host = HostOptions { address: self.address, port: self.port, name: self.name, ..HostOptions::default() };
-        let is_anywhere = self.from.is_some() && root.is_some();
+        let is_anywhere = !self.lost.is_empty() && self.from.is_some() && root.is_some();
         let recovery = Recovery { source, lost, root, admin, host };
         let recovered = if let Some(config) = &self.config {
             let settings =

@@ -106,5 +106,5 @@ start() {
 
 stop() { kill -TERM "${services[$1]}"; wait "${services[$1]}"; }
 status_line() { admin status | tr -s '\n ' ' '; echo; }
-whole() { expect " $1 of $1 responding storage $2 of $2 alive files" status_line >/dev/null; }
+whole() { expect " $1 of $1 responding storage $2 of $2 alive (files|gateways)" status_line >/dev/null; }
 repaired() { expect " 0 under-replicated, 0 unavailable, 0 misplaced" admin fsck; }

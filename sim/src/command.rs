@@ -145,7 +145,7 @@ mod tests {
             ("dfs-sim walk", "unrecognized subcommand"),
             ("dfs-sim run --seed=-1", "invalid digit"),
             ("dfs-sim run --seed", "a value is required"),
-            ("dfs-sim run nonsense", "there are: life, idle, files, "),
+            ("dfs-sim run nonsense", "there are: life, machines, idle, "),
             ("dfs-sim run life --scenario life", "cannot be used with"),
             ("dfs-sim run --hours 0", "is not a number of hours"),
             ("dfs-sim run --hours many", "is not a number of hours"),

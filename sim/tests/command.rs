@@ -154,7 +154,7 @@ fn an_unknown_scenario_lists_the_known_ones_and_runs_nothing() {
         let ran = run(command);
         assert_eq!(ran.code, Some(2));
         assert!(
-            ran.stderr.contains("there is no scenario \"nonsense\"; there are: life, idle, files, "),
+            ran.stderr.contains("there is no scenario \"nonsense\"; there are: life, machines, idle, "),
             "{}",
             ran.stderr
         );

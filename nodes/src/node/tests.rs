@@ -377,7 +377,7 @@ async fn every_metric_in_the_alarms_the_grafana_dashboard_and_the_manual_exists(
     for (file, text) in [
         ("docs/alarms.yml", include_str!("../../../docs/alarms.yml")),
         ("docs/grafana.json", GRAFANA),
-        ("docs/REFERENCE.md", include_str!("../../../docs/REFERENCE.md")),
+        ("docs/MONITORING.md", include_str!("../../../docs/MONITORING.md")),
     ] {
         let named = metric_names(text);
         assert!(!named.is_empty(), "{file} names none");

@@ -58,8 +58,7 @@ pub use cluster::admission::{KeyVerdict, PresentedKey, RecordKeyUse, RecordRootK
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
-    Enrol, Enrolment, RecordHolder, described_nodes, host_description, host_names, host_of, nodes_of_host,
-    nodes_without_host,
+    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, nodes_of_host, nodes_without_host,
 };
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{holders, is_replaced, issuer_certificate, issuers, renewable_holder, signing_issuer};

@@ -16,7 +16,6 @@ mod position;
 mod revocation;
 
 pub use backup_nodes::BackupNodes;
-use dfs_core::host::DescribedNodes;
 pub use freed_space::FreedSpace;
 
 use crate::metadata::event_log::EventLog;
@@ -67,8 +66,6 @@ pub enum WatcherMessage {
     Heartbeat(ReceivedHeartbeat),
     /// All registered storage nodes, sent at each [`HEALTH_INTERVAL`]. The watcher then updates the health of these nodes.
     Registered(Arc<StorageNodes>),
-    /// What the services of machines have described, sent at each [`HEALTH_INTERVAL`].
-    Described(DescribedNodes),
     /// Reply with those of the given storage nodes that can store new chunks.
     Candidates(Vec<(NodeId, Domains)>, RpcReplyPort<Vec<PlacementCandidate>>),
     /// Reply with the storage nodes that this one should try to reach.
@@ -179,8 +176,7 @@ pub struct WatcherState {
 struct Leadership {
     tracker: HealthTracker,
     traffic: TrafficTracker,
-    described: DescribedNodes,
-    _polling: [OwnedTask<()>; 2],
+    _polling: OwnedTask<()>,
     _reclaiming: OwnedTask<()>,
     _recording: OwnedTask<()>,
     settings: ClusterSettings,
@@ -195,10 +191,7 @@ impl WatcherState {
         self.arguments.repair.deposed();
         let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
         let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
-        let polling = [
-            scope.spawn(poll_registered(raft.clone(), me.clone())).owned(),
-            scope.spawn(poll_described(raft.clone(), me.clone())).owned(),
-        ];
+        let polling = scope.spawn(poll_registered(raft.clone(), me.clone())).owned();
         let reclaiming = scope.spawn(freed.clone().reclaim(raft.clone())).owned();
         let leadership = raft.leadership();
         if let Some(leader) = leadership.leader {
@@ -212,7 +205,6 @@ impl WatcherState {
             disk_errors: DiskErrors::default(),
             draining: None,
             _recording: recording,
-            described: DescribedNodes::default(),
             _polling: polling,
             _reclaiming: reclaiming,
         });
@@ -237,12 +229,16 @@ impl WatcherState {
 
     /// Sends the health of all registered nodes to the `RepairScheduler`, and drains a node whose disk is failing.
     fn report(&mut self, nodes: &StorageNodes) {
-        let Some(Leadership { tracker, settings, disk_errors, draining, described, .. }) = &mut self.leadership else {
+        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) = &mut self.leadership else {
             return;
         };
         let now = self.started.elapsed();
         let time = self.arguments.raft.cluster_time();
-        tracker.update_absences(nodes.iter().map(|record| (record.node, nodes.domains(record.node))), described, now);
+        tracker.update_absences(
+            nodes.iter().map(|record| (record.node, nodes.domains(record.node))),
+            nodes.described(),
+            now,
+        );
         let facts = |record: &NodeRecord| {
             let load = tracker.load(record.node).inspect(|load| disk_errors.record(record.node, load.disk_errors, now));
             let load = load.unwrap_or_default();
@@ -335,11 +331,6 @@ impl Actor for NodeWatcher {
                 state.update(nodes.iter().map(|record| record.node));
                 state.report(&nodes);
             }
-            (WatcherMessage::Described(described), _) => {
-                if let Some(leadership) = &mut state.leadership {
-                    leadership.described = described;
-                }
-            }
             (WatcherMessage::Candidates(nodes, port), tracker) => {
                 let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.candidates(nodes, now)));
             }
@@ -384,16 +375,6 @@ async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
 async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
     loop {
         let _ = me.send_message(WatcherMessage::Registered(raft.storage_nodes()));
-        sleep(HEALTH_INTERVAL).await;
-    }
-}
-
-/// Sends the described nodes to the watcher at each [`HEALTH_INTERVAL`]. This can wait for the disk, which the health of nodes must not.
-async fn poll_described(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
-    loop {
-        if let Ok(described) = raft.read_local(|view| meta::described_nodes(view)).await {
-            let _ = me.send_message(WatcherMessage::Described(described));
-        }
         sleep(HEALTH_INTERVAL).await;
     }
 }

@@ -42,7 +42,7 @@ const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
 /// A function that returns the targets for Prometheus, or `None` if they are not known now.
-pub type RenderTargets = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+pub type RenderTargets = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// A reference to the [`MetricsActor`] that stays valid when the actor restarts. The actor has no messages.
 pub type MetricsSeat = Seat<()>;
@@ -88,7 +88,7 @@ async fn accept(arguments: MetricsArguments) {
     if let Some(targets) = arguments.targets {
         // After an error, Prometheus keeps the targets that it has.
         let reply = |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
-        let list = move || async move { reply(targets().await).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
+        let list = move || async move { reply(targets()).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
         routes = routes.route("/targets", get(list));
     }
     while let Ok(permit) = permits.clone().acquire_owned().await {

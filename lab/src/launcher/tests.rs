@@ -102,3 +102,17 @@ async fn destroying_ends_everything_at_once() {
     assert!(!process.is_running());
     assert!(!directory.path().join("cluster").exists());
 }
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "it stands for the process of the node")]
+async fn the_port_of_the_first_node_is_free_as_soon_as_the_cluster_is_founded() {
+    let (world, directory) = (World::production("test"), tempfile::tempdir().unwrap());
+    let launcher = launcher(&world, directory.path());
+    launcher.layout.create().unwrap();
+    let record = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap();
+    let (hosts, client) =
+        (launcher.prepare(&record).await.unwrap(), launcher.client(ready::client_settings()).unwrap());
+    // The only storage node joins with the first metadata node, so this starts no process.
+    hosts.enrol(&client, &mut Starts::new()).await.unwrap();
+    std::net::UdpSocket::bind(&record.metadata_addresses()[0]).unwrap();
+}

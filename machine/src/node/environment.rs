@@ -18,6 +18,8 @@ pub fn open_without_metrics(settings: &NodeSettings, build: Build) -> Result<Env
 }
 
 /// Runs a metadata node while `work` runs. That is how `init` and `meta recover` give it its first entries.
+///
+/// When this returns, another process can take the port and the data directory of the node.
 pub async fn with_node<T>(
     settings: NodeSettings,
     build: Build,
@@ -29,6 +31,7 @@ pub async fn with_node<T>(
         dfs_nodes::start(settings, environment).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
     let outcome = work(&node).await;
     scope.enter(node.stop()).await;
+    scope.wait_until_idle().await;
     outcome
 }
 

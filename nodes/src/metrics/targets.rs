@@ -9,12 +9,7 @@ use std::sync::Arc;
 
 /// Returns what lists the targets that this metadata node knows.
 pub fn of(namespace: NamespaceServer) -> RenderTargets {
-    Arc::new(move || {
-        let namespace = namespace.clone();
-        Box::pin(async move {
-            namespace.described_nodes().await.ok().filter(|nodes| !nodes.0.is_empty()).map(|nodes| list(&nodes))
-        })
-    })
+    Arc::new(move || Some(namespace.raft.storage_nodes().described()).filter(|nodes| !nodes.0.is_empty()).map(list))
 }
 
 fn list(nodes: &DescribedNodes) -> String {

@@ -1,7 +1,7 @@
 //! Operators see hosts and disks: their names, their failures, their reboots and their addresses.
 
 use super::Site;
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, signal, wait_until};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use std::fs;
@@ -77,7 +77,8 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     let before = made();
     site.start(3);
     site.until_healthy();
-    assert!(made() <= before);
+    wait_until("the leader knows about repair", || made().is_some());
+    assert!(made().unwrap() <= before.unwrap_or(0));
 
     site.admin("maintenance --host m3").succeeds();
     site.stop(3);
@@ -130,11 +131,15 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
     let settings = site.path("m3/machine.toml");
     let text = fs::read_to_string(&settings).unwrap().replace("/a2", "/a3").replace(&site.address(2), &site.address(3));
     fs::write(settings, text).unwrap();
+    // The original service must not report again, while its node runs on.
+    signal(&site.services.borrow()[&2], Signal::STOP);
     site.start(3);
     // The service tests the disk only after its first report.
     wait_until("the clone has reported", || site.log(3).contains("the disk of storage-2 has failed"));
     site.stop(3);
-    assert!(site.admin("nodes").stdout.contains(&disk));
+    let nodes = site.admin("nodes").stdout;
+    signal(&site.services.borrow()[&2], Signal::CONT);
+    assert!(nodes.contains(&disk), "{nodes}");
 }
 
 #[test]

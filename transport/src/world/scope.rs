@@ -15,6 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -151,10 +152,15 @@ impl Scope {
         let alive = {
             let mut tasks = self.0.tasks.lock();
             tasks.killed = true;
-            std::mem::take(&mut tasks.alive)
+            Vec::from_iter(tasks.alive.values().cloned())
         };
-        for task in alive.into_values() {
-            task.abort();
+        alive.iter().for_each(AbortHandle::abort);
+    }
+
+    /// Waits until this scope has no task. Killed tasks keep their sockets and files until the runtime has dropped them.
+    pub async fn wait_until_idle(&self) {
+        while self.task_count() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 

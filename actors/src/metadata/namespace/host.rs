@@ -6,7 +6,6 @@ use dfs_core::format::FormatLevel;
 use dfs_core::host::{DescribedNode, DescribedNodes};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
-use dfs_core::meta::NodeRecord;
 use dfs_core::meta::{self, MetadataError};
 use dfs_core::model::DescribeHost;
 use dfs_core::refusal::Refusal;
@@ -15,6 +14,7 @@ use dfs_core::wire::metadata::{GatewayInfo, Health, ReportHost};
 use dfs_engine::raft::StateView;
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -64,12 +64,13 @@ impl NamespaceServer {
         let addresses: BTreeMap<NodeId, _> = storage.map(|node| (node.name.id, node.address.ip())).collect();
         let status = self.watcher.status(addresses.keys().copied().collect(), deadline).await?;
         let status: BTreeMap<NodeId, _> = addresses.keys().copied().zip(status).collect();
-        let runs_elsewhere = |record: &NodeRecord| {
-            addresses.get(&record.node).is_some_and(|own| *own != record.address.ip())
-                && status[&record.node].health == Health::Alive
+        let registered = self.raft.storage_nodes();
+        let runs_elsewhere = |(node, own): (&NodeId, &IpAddr)| {
+            registered.get(*node).is_some_and(|record| *own != record.address.ip())
+                && status[node].health == Health::Alive
         };
         // This is a clone of the machine. One that has moved is heard when its nodes have registered again.
-        if self.raft.storage_nodes().iter().any(runs_elsewhere) {
+        if addresses.iter().any(runs_elsewhere) {
             return Ok(Vec::new());
         }
         self.with_contacts(|contacts, _| match description.is_stopping {
@@ -84,14 +85,6 @@ impl NamespaceServer {
                 || status.load.is_some_and(|load| load.refuses_chunks)
         });
         Ok(troubled.map(|(node, _)| *node).collect())
-    }
-
-    /// Returns the nodes that services have described, from the state of this node. It need not be the leader.
-    ///
-    /// # Errors
-    /// The state cannot be read.
-    pub async fn described_nodes(&self) -> Result<DescribedNodes, Refusal> {
-        self.raft.read_local(|view| meta::described_nodes(view)).await
     }
 
     /// Returns the hosts whose service is running and has reported recently.

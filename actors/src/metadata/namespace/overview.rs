@@ -89,11 +89,12 @@ impl NamespaceServer {
         let records: Vec<_> =
             nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
         let more = records.len() == NODES_PAGE_MAX;
-        let described = self.described_nodes().await?;
-        let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, &described);
-        let gateways = self.gateways(&described).await?.into();
-        let first = after.is_none().then(|| (self.metadata_nodes(&described), gateways));
-        let (metadata, gateways) = first.unwrap_or_default();
+        let described = nodes.described();
+        let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, described);
+        let (metadata, gateways) = match after {
+            None => (self.metadata_nodes(described), self.gateways(described).await?.into()),
+            Some(_) => Default::default(),
+        };
         Ok(NodePage { metadata, storage, more, gateways })
     }
 
@@ -149,17 +150,18 @@ impl NamespaceServer {
         let now = self.raft.cluster_time();
         let excused_members =
             self.raft.read_local(move |view| meta::excused_members(view, Role::Metadata, now)).await?.into();
-        let described = self.described_nodes().await?;
-        let (metadata, gateways) = (self.metadata_nodes(&described), self.gateways(&described).await?);
-        let registered: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
+        let known = self.raft.storage_nodes();
+        let described = known.described();
+        let (metadata, gateways) = (self.metadata_nodes(described), self.gateways(described).await?);
+        let registered: Vec<NodeRecord> = known.iter().cloned().collect();
         let storage = self.node_status(&registered, deadline).await?;
         let awaited =
             registered.iter().zip(&storage).filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
         let observed = ObservedHosts {
             metadata: &metadata,
-            storage: &self.storage_nodes(&registered, &storage, &described),
+            storage: &self.storage_nodes(&registered, &storage, described),
             gateways: &gateways,
-            described: &described,
+            described,
             responding: &self.responding_hosts(),
             awaited: &awaited.collect(),
         };

@@ -5,7 +5,6 @@
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
 use crate::format::Behaviour;
-use crate::host::DescribedNodes;
 use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
@@ -316,14 +315,6 @@ pub fn describe(
 /// The state cannot be read.
 pub fn host_description(view: &dyn StateReader, name: &str) -> Result<Option<HostDescription>, StateError> {
     HOST_DESCRIPTIONS.get(view, name.to_owned())
-}
-
-/// Returns all nodes that the services of hosts have described.
-///
-/// # Errors
-/// The state cannot be read.
-pub fn described_nodes(view: &dyn StateReader) -> Result<DescribedNodes, StateError> {
-    Ok(DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?))
 }
 
 /// Returns the names of all hosts.

@@ -3,16 +3,13 @@
 use super::{query, upgrade};
 use crate::build::Build;
 use crate::format::FormatLevel;
-use crate::id::Role;
-use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
+use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId};
 use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::location::{Domains, Location};
 use crate::maintenance;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
-use crate::meta::table::MetadataError;
-use crate::meta::table::StateError;
-use crate::meta::table::StateReader;
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, SetNodeMode};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;

@@ -1,16 +1,17 @@
 //! The registered storage nodes, to be kept in memory: nearly every request of a client needs some of them.
 
 use super::query;
+use crate::host::DescribedNodes;
 use crate::id::{NodeId, StoreId};
 use crate::location::{DomainKind, Domains};
 use crate::meta::record::NodeRecord;
-use crate::meta::state::{NODES, SECRETS};
+use crate::meta::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::model::NodeMode;
 use crate::token::{StoreKey, TokenSecret};
 use std::collections::BTreeMap;
 
-/// All storage nodes that are registered in a metadata state, and their keys.
+/// All storage nodes that are registered in a metadata state, their keys, and what the services of their machines have described.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageNodes {
     records: BTreeMap<NodeId, NodeRecord>,
@@ -18,6 +19,7 @@ pub struct StorageNodes {
     keys: BTreeMap<NodeId, StoreKey>,
     leader_key: Option<StoreKey>,
     staying_hosts: usize,
+    described: DescribedNodes,
 }
 
 impl StorageNodes {
@@ -42,6 +44,7 @@ impl StorageNodes {
             domains,
             keys,
             staying_hosts,
+            described: DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?),
             leader_key: secret.as_ref().map(TokenSecret::leader_key),
         })
     }
@@ -49,7 +52,7 @@ impl StorageNodes {
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
     #[must_use]
     pub fn have_changed(state: &StateOverlay<'_>) -> bool {
-        NODES.is_changed_in(state) || SECRETS.is_changed_in(state)
+        NODES.is_changed_in(state) || SECRETS.is_changed_in(state) || HOST_DESCRIPTIONS.is_changed_in(state)
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.
@@ -61,6 +64,12 @@ impl StorageNodes {
     /// Returns the records of all storage nodes that are not removed, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &NodeRecord> {
         self.records.values().filter(|record| record.mode != NodeMode::Removed)
+    }
+
+    /// Returns the nodes of all roles that the services of machines have described.
+    #[must_use]
+    pub fn described(&self) -> &DescribedNodes {
+        &self.described
     }
 
     /// Returns the failure domains of a storage node.

@@ -8,6 +8,7 @@ use dfs_core::wire::metadata::{
     AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers, Principal,
     RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
 };
+use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
 
 /// The operations on users and groups. All but [`Users::who_am_i`] need an administrator. See
 /// [`Client::users`](crate::Client::users).
@@ -32,6 +33,24 @@ impl Users<'_> {
         let path = home.clone().map(|home| home.directory.into());
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
         self.0.ask_once(&AddUser { name: name.to_owned(), home }, subject).await
+    }
+
+    /// Like [`Users::add`], with settings.
+    ///
+    /// # Errors
+    /// Also if the cluster has format level 1.
+    pub async fn set_up(self, name: &str, home: Option<Home>, settings: UserSettings) -> Result<(), ClientError> {
+        let path = home.clone().map(|home| home.directory.into());
+        let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
+        self.0.ask_once(&SetUpUser { user: AddUser { name: name.to_owned(), home }, settings }, subject).await
+    }
+
+    /// Changes settings of a user, and returns all of them.
+    ///
+    /// # Errors
+    /// The user was never added, or the cluster has format level 1.
+    pub async fn change(self, change: &ChangeUser) -> Result<UserSettings, ClientError> {
+        Ok(self.0.ask_once(change, Subject::Cluster).await?.after)
     }
 
     /// Locks a user out for good, and then revokes its grants. Its files stay. Can be repeated after an error.

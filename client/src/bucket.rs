@@ -3,18 +3,21 @@
 use crate::access::all_pages;
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
+use crate::object::Objects;
 use dfs_core::id::InodeId;
 use dfs_core::wire::metadata::{
     BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket, FindBucket,
     FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
 };
+use dfs_core::wire::metadata::{BucketRefusal, KeySelection, SetBucketOwner};
+use std::sync::Arc;
 
 /// The operations on buckets. See [`Client::buckets`](crate::Client::buckets).
 ///
 /// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`] returns the rule that a
 /// request has broken.
 #[derive(Clone, Copy, Debug)]
-pub struct Buckets<'c>(pub(crate) &'c ClientContext);
+pub struct Buckets<'c>(pub(crate) &'c Arc<ClientContext>);
 
 impl Buckets<'_> {
     /// Creates a bucket, or makes an existing directory one.
@@ -31,6 +34,26 @@ impl Buckets<'_> {
     /// The bucket is not empty, or this client may not manage it.
     pub async fn remove(self, bucket: InodeId, keeps_files: bool) -> Result<(), ClientError> {
         self.0.ask_once(&RemoveBucket { bucket, keeps_files }, Subject::Cluster).await
+    }
+
+    /// Returns what to do if the removal of a bucket has failed because of a file that no listing of objects shows.
+    pub async fn explain_not_empty(self, bucket: InodeId, error: &ClientError) -> Option<String> {
+        error.bucket_refusal().filter(|refusal| **refusal == BucketRefusal::NotEmpty)?;
+        let keys =
+            KeySelection { bucket, prefix: String::new(), delimiter: String::new(), after: String::new(), limit: 1 };
+        let page = Objects(self.0).list(keys).await.ok().filter(|page| page.items.is_empty())?;
+        Some(format!(
+            "the bucket still has {}, which is a link or another file that S3 cannot show; remove it with `dfs-cli rm`",
+            page.hidden.0?
+        ))
+    }
+
+    /// Gives a bucket to another user. Only an administrator may do that.
+    ///
+    /// # Errors
+    /// The bucket or the user does not exist, or the cluster has format level 1.
+    pub async fn set_owner(self, bucket: InodeId, owner: &str) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(&SetBucketOwner { bucket, owner: owner.to_owned() }, Subject::Cluster).await
     }
 
     /// Changes one setting of a bucket. Returns the grants that have changed.

@@ -199,7 +199,7 @@ impl ErrorKind {
                 ErrorKind::NotFound
             }
             Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
-            Rule::Denied | Rule::Locked | Rule::NameReserved => ErrorKind::Denied,
+            Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => ErrorKind::Denied,
             Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom => ErrorKind::Quota,
             _ => ErrorKind::Refused,
         }
@@ -240,6 +240,8 @@ impl ClientError {
                 | Refusal::NotObserver { .. }
                 | Refusal::NotPermitted
                 | Refusal::Revoked
+                | Refusal::UserDisabled { .. }
+                | Refusal::TooYoungToPurge { .. }
                 | Refusal::KeyNotAdmitted { .. },
             ) => ErrorKind::Denied,
             ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {

@@ -3,18 +3,24 @@
 //! A tree is restored by operation, not by name. Otherwise files would come back that were deleted on purpose long before,
 //! such as the journal of a database, which would roll a transaction back.
 
+use crate::bucket::Buckets;
 use crate::error::{ClientError, ErrorKind};
+use crate::object::Objects;
 use crate::tree::Tree;
 use crate::writer::Replace;
 use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    BucketName, BucketRefusal, KeyItem, KeySelection, ObjectKey, OpenObject, PartRange, Versioning,
+};
 use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileInfo, ListDeleted, ListEntry, RemovalReason};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Which deletions [`Tree::restore_all`] undoes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +29,9 @@ pub enum RestoreScope {
     LastOperation,
     /// Those that are at most this old, in cluster time. Of several with the same name, the last one is undone.
     Since(Duration),
+    /// Each name that was deleted, replaced or overwritten within this time gets back what it had before. What it has now goes to the
+    /// trash. Names that are newer stay.
+    AsOf(Duration),
 }
 
 /// The result of [`Tree::restore_all`]: how much was restored, and how much was not.
@@ -36,6 +45,8 @@ pub struct Restoration {
     pub bytes: u64,
     /// Number of deleted names that are in use again, or conflict with another name, such as `a/b` with the file `a`.
     pub blocked: u64,
+    /// For [`RestoreScope::AsOf`], the number of files that are left out because they were written after that time.
+    pub newer: u64,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
     /// The operations whose deletions under the prefix are outside of the scope, the latest first.
@@ -62,20 +73,64 @@ impl Tree {
     /// No file with this name can be restored, or `to` exists and must not be replaced.
     pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
         let mut trash = TrashListing::new(self, name.into(), true);
-        while let Some(DeletedFile { entry, reason, .. }) = trash.next().await? {
-            let ListEntry::File(file) = entry else { continue };
-            if to == *name {
-                self.restore_parents(name.as_bytes()).await?;
+        let (file, reason) = loop {
+            match trash.next().await? {
+                Some(DeletedFile { entry: ListEntry::File(file), reason, .. }) => break (file, reason),
+                Some(_) => {}
+                None => match Box::pin(self.older_version(name)).await? {
+                    Some(file) => break (file, RemovalReason::Replaced),
+                    None => return Err(ClientError::NotFound { target: name.clone().into() }),
+                },
             }
-            if reason == RemovalReason::Overwritten {
-                return self.copy_revision(&file, to, replace).await;
-            }
-            return match self.link(file.inode, to, replace == Replace::Any).await? {
-                ListEntry::File(restored) => Ok(restored),
-                ListEntry::Directory(_) => Err(ClientError::InvalidReply("a restored file is a directory")),
-            };
+        };
+        if to == *name {
+            self.restore_parents(name.as_bytes()).await?;
         }
-        Err(ClientError::NotFound { target: name.clone().into() })
+        self.bring_back(&file, reason, to, replace).await
+    }
+
+    /// Gives a name to a file of the trash or to an older version.
+    async fn bring_back(
+        &self,
+        file: &FileInfo,
+        reason: RemovalReason,
+        to: FileName,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        if reason != RemovalReason::Overwritten {
+            match self.link(file.inode, to.clone(), replace == Replace::Any).await {
+                Ok(ListEntry::File(restored)) => return Ok(restored),
+                Ok(ListEntry::Directory(_)) => return Err(ClientError::InvalidReply("a restored file is a directory")),
+                // In a bucket with versioning, a version keeps its place among the others.
+                Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Box::pin(self.copy_revision(file, to, replace)).await
+    }
+
+    /// Returns the newest of the older versions that a name has in a bucket. They outlast the trash.
+    async fn older_version(&self, name: &FileName) -> Result<Option<FileInfo>, ClientError> {
+        let parts = str::from_utf8(name.as_bytes()).ok().and_then(|name| name.split_once('/'));
+        let Some((Ok(top), key)) = parts.map(|(top, key)| (top.parse::<BucketName>(), key)) else { return Ok(None) };
+        let bucket = match Buckets(&self.client).find(&top).await {
+            Ok(found) if found.info.versioning != Versioning::Off => found.info.directory,
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            _ => return Ok(None),
+        };
+        let keys =
+            KeySelection { bucket, prefix: key.to_owned(), delimiter: String::new(), after: String::new(), limit: 256 };
+        let older =
+            Objects(&self.client).list_versions(keys, None).await?.items.into_iter().skip(1).find_map(
+                |item| match item {
+                    KeyItem::One(object) if object.key == key && object.digests.is_some() => Some(object.version),
+                    _ => None,
+                },
+            );
+        let Some(version) = older else { return Ok(None) };
+        let key = ObjectKey { bucket, name: FileName::new(key)?, is_directory: false };
+        let open = OpenObject { key, version: Some(version), parts: PartRange::default(), locates: false };
+        Ok(Objects(&self.client).open(&open).await?.file)
     }
 
     /// Restores the removed directories above a name. New ones would not have their owners and permissions, which may protect it.
@@ -120,6 +175,8 @@ struct TrashListing<'a> {
     /// The request for the next page; absent after the last one.
     request: Option<ListDeleted>,
     page: VecDeque<DeletedFile>,
+    /// When the page was requested. Its ages count from about then.
+    asked: Instant,
 }
 
 impl<'a> TrashListing<'a> {
@@ -129,13 +186,22 @@ impl<'a> TrashListing<'a> {
             tree,
             request: Some(ListDeleted { prefix, whole_name, after: None, limit }),
             page: VecDeque::new(),
+            asked: Instant::now(),
         }
     }
 
     async fn next(&mut self) -> Result<Option<DeletedFile>, ClientError> {
+        self.next_if(|_| true).await
+    }
+
+    async fn next_if(
+        &mut self,
+        is_wanted: impl FnOnce(&DeletedFile) -> bool,
+    ) -> Result<Option<DeletedFile>, ClientError> {
         while self.page.is_empty()
             && let Some(request) = self.request.take()
         {
+            self.asked = Instant::now();
             let page = self.tree.list_deleted_page(&request).await?;
             if page.next.is_some() && page.next <= request.after {
                 return Err(ClientError::InvalidReply("a page of deleted files does not follow the previous one"));
@@ -143,14 +209,14 @@ impl<'a> TrashListing<'a> {
             self.request = page.next.map(|next| ListDeleted { after: Some(next), ..request });
             self.page = page.files.into();
         }
-        Ok(self.page.pop_front())
+        Ok(self.page.pop_front_if(|item| is_wanted(item)))
     }
 
-    /// Returns the next name that was deleted. Replaced names and overwritten versions have a successor.
-    async fn next_deleted(&mut self) -> Result<Option<DeletedFile>, ClientError> {
+    /// Returns the next item of a kind that a scope undoes. Replaced names and overwritten versions have a successor.
+    async fn next_in(&mut self, scope: RestoreScope) -> Result<Option<DeletedFile>, ClientError> {
         loop {
             match self.next().await? {
-                Some(item) if item.reason != RemovalReason::Deleted => {}
+                Some(item) if item.reason != RemovalReason::Deleted && !matches!(scope, RestoreScope::AsOf(_)) => {}
                 next => return Ok(next),
             }
         }
@@ -173,9 +239,9 @@ impl Selection {
         // Each operation with the number of its last deletion.
         let mut others = BTreeMap::<OperationId, (u64, EarlierOperation)>::new();
         let mut first = None::<u64>;
-        while let Some(DeletedFile { operation, number, removed_ms, .. }) = trash.next_deleted().await? {
+        while let Some(DeletedFile { operation, number, removed_ms, .. }) = trash.next_in(scope).await? {
             let age = Duration::from_millis(removed_ms);
-            if matches!(scope, RestoreScope::Since(since) if age <= since) {
+            if matches!(scope, RestoreScope::Since(since) | RestoreScope::AsOf(since) if age <= since) {
                 first = Some(first.map_or(number, |first| first.min(number)));
                 continue;
             }
@@ -188,6 +254,7 @@ impl Selection {
         let selection = match scope {
             RestoreScope::LastOperation => others.next().map(|(operation, _)| Selection::Operation(operation)),
             RestoreScope::Since(_) => first.map(Selection::From),
+            RestoreScope::AsOf(_) => return Ok((first.map(Selection::From), Vec::new())),
         };
         Ok((selection, others.map(|(_, (_, other))| other).collect()))
     }
@@ -211,7 +278,7 @@ struct RestoreRun<'a, F> {
 
 impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     async fn restore(&mut self, prefix: &NameBytes, scope: RestoreScope) -> Result<(), ClientError> {
-        let tree = self.tree;
+        let (tree, began) = (self.tree, Instant::now());
         let list = || TrashListing::new(tree, prefix.clone(), false);
         let (selection, earlier) = Selection::find(list(), scope).await?;
         self.done.earlier = earlier;
@@ -219,7 +286,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         tree.restore_parents(prefix.without_slash()).await?;
         let (mut trash, mut links, mut last_name) = (list(), FuturesUnordered::new(), None);
         while self.done.stopped.is_none() {
-            let item = match trash.next_deleted().await {
+            let mut item = match trash.next_in(scope).await {
                 Ok(Some(item)) => item,
                 ended => {
                     self.done.stopped = ended.err();
@@ -231,6 +298,22 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 continue;
             }
             last_name = name;
+            let mut replace = Replace::Never;
+            if let RestoreScope::AsOf(age) = scope {
+                // The first item after that time has what the name had then.
+                while let Some(earlier) =
+                    trash.next_if(|next| selection.has(next) && next.entry.text() == item.entry.text()).await?
+                {
+                    item = earlier;
+                }
+                if item.written_ms.is_some_and(|written| {
+                    Duration::from_millis(written) < age + trash.asked.saturating_duration_since(began)
+                }) {
+                    self.done.newer += 1;
+                    continue;
+                }
+                replace = Replace::Any;
+            }
             match &item.entry {
                 // A directory is listed before everything in it.
                 ListEntry::Directory(directory) => {
@@ -238,8 +321,10 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     self.count(&item.entry, restored);
                 }
                 ListEntry::File(file) => {
-                    let linking = tree.link(file.inode, file.name.clone(), false);
-                    links.push(async move { (item.entry, linking.await) });
+                    let file = file.clone();
+                    links.push(async move {
+                        (item.entry, tree.bring_back(&file, item.reason, file.name.clone(), replace).await)
+                    });
                 }
             }
             if links.len() >= CHANGES_IN_FLIGHT_MAX

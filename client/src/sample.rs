@@ -52,7 +52,15 @@ pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
 
 /// Returns an item of the trash that was removed 250 seconds ago.
 pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
-    DeletedFile { entry, operation: OperationId(99), number: 1, reason, removed_ms: 250_000, left_ms: 3_600_000 }
+    DeletedFile {
+        written_ms: Default::default(),
+        entry,
+        operation: OperationId(99),
+        number: 1,
+        reason,
+        removed_ms: 250_000,
+        left_ms: 3_600_000,
+    }
 }
 
 /// Returns the report of a node with one actor that has been restarted.

@@ -256,12 +256,19 @@ pub struct PipeSource<R> {
     reader: Option<R>,
     /// Bytes that were read ahead.
     ahead: Bytes,
+    size: Option<u64>,
 }
 
 impl<R: Read + Send + 'static> PipeSource<R> {
     /// Creates a source from a blocking reader. The blocking reads run as tasks of `scope`.
     pub fn new(scope: &Scope, reader: R) -> PipeSource<R> {
-        PipeSource { scope: scope.clone(), reader: Some(reader), ahead: Bytes::new() }
+        PipeSource { scope: scope.clone(), reader: Some(reader), ahead: Bytes::new(), size: None }
+    }
+
+    /// States the number of bytes. An upload then fails if the reader has more or fewer.
+    #[must_use]
+    pub fn with_size(self, size: Option<u64>) -> PipeSource<R> {
+        PipeSource { size, ..self }
     }
 
     /// Waits for the first bytes. Returns true if the reader ends without any.
@@ -327,7 +334,7 @@ impl PipeSource<File> {
 
 impl<R: Read + Send + 'static> Source for PipeSource<R> {
     fn size(&self) -> Option<u64> {
-        None
+        self.size
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {

@@ -163,6 +163,10 @@ impl<'a> FileWriter<'a> {
                 {
                     change.make_room(merge::make_room(*self, &commit, span)).await?;
                 }
+                // The file may keep too many bytes stored that it no longer uses.
+                ClientError::QuotaExceeded(_) if commit.mode == CommitMode::InPlace && retrying.is_none() => {
+                    change.make_room(merge::free_unused(client, &commit.target)).await?;
+                }
                 _ => return Err(C::error(error)),
             }
             conflicts += u32::from(is_conflict);

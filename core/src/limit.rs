@@ -85,6 +85,10 @@ pub const MERGE_PAUSE_MAX_MS: u64 = 10_000;
 pub const EDITED_FILE_BYTES_MAX: u64 = 1 << 48;
 /// Maximum size of all extended attributes of a file or directory, with their names, in bytes. The same as in ext4.
 pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 8192;
+/// The same from format level 2 on: one value of the largest size that Linux allows, and some small ones.
+pub const LARGE_ATTRIBUTES_BYTES_MAX: usize = 72 * 1024;
+/// The longest retention that an administrator can allow a user, and the longest default retention, in days: 100 years.
+pub const RETENTION_DAYS_MAX: u64 = 36_525;
 /// Maximum number of chunk groups in one page of a file's chunk locations.
 pub const LOCATE_PAGE_MAX: usize = 64;
 /// Maximum number of storage nodes with problems that a cluster summary lists.

@@ -8,6 +8,7 @@
 
 pub(crate) mod access;
 pub(crate) mod access_key;
+pub(crate) mod acl;
 pub(crate) mod attribute;
 pub(crate) mod bucket;
 pub(crate) mod cluster;
@@ -29,9 +30,11 @@ pub(crate) mod revocation;
 pub(crate) mod session;
 pub(crate) mod upgrade;
 pub(crate) mod upload;
+pub(crate) mod user;
 
 pub use access::*;
 pub use access_key::*;
+pub use acl::*;
 pub use attribute::*;
 pub use bucket::*;
 pub use cluster::*;
@@ -53,3 +56,4 @@ pub use revocation::*;
 pub use session::*;
 pub use upgrade::*;
 pub use upload::*;
+pub use user::*;

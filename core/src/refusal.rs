@@ -440,6 +440,21 @@ pub enum Refusal {
         /// The key.
         key: KeyId,
     },
+    /// An administrator has disabled the user of the sender.
+    #[error("access denied: the user {user} is disabled")]
+    UserDisabled {
+        /// The name.
+        user: String,
+    },
+    /// The items of the trash are younger than `purge_after_ms`.
+    #[error(
+        "only an administrator can purge what was deleted within the last {}; see the setting purge_after_ms",
+        crate::unit::Milliseconds(*after_ms)
+    )]
+    TooYoungToPurge {
+        /// The value of that setting.
+        after_ms: u64,
+    },
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -55,6 +55,8 @@ pub struct ClusterSettings {
     pub session_lease_ms: u64,
     /// How long repair waits for a host that seems to reboot, in milliseconds. See [`HostAbsences`](crate::host::HostAbsences).
     pub host_repair_delay_ms: u64,
+    /// Only administrators can purge what was deleted less than this time ago, in milliseconds of cluster time.
+    pub purge_after_ms: u64,
     /// The setting of [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL), which only tests have.
     pub trial_note_max: u64,
 }
@@ -118,6 +120,7 @@ impl Default for ClusterSettings {
             write_domains_max: REPLICATION_MAX.into(),
             session_lease_ms: 25_000,
             host_repair_delay_ms: 10 * 60 * 1000,
+            purge_after_ms: 0,
             trial_note_max: 1_000,
         }
     }

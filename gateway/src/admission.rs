@@ -3,7 +3,7 @@
 use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
 use crate::context::Context;
-use crate::guard::{self, BodyUse, FormExtras, Query, RequestInput};
+use crate::guard::{BodyUse, Form, Query, RequestInput};
 use crate::host::Addressing;
 use crate::pool::PoolPermit;
 use crate::server::{Activity, Server};
@@ -22,7 +22,7 @@ pub(crate) struct Admission {
     server: Arc<Server>,
     connection: Arc<Activity>,
     input: Arc<RequestInput>,
-    form: Option<FormExtras>,
+    form: Option<Form>,
     addressing: Addressing,
     record: Arc<Mutex<AdmissionRecord>>,
 }
@@ -36,6 +36,8 @@ pub(crate) struct AdmissionRecord {
     pub(crate) is_cached: bool,
     /// The name of the operation. It is present if the signature is right, or if there is none.
     pub(crate) operation: Option<String>,
+    /// True if an earlier pass has checked the signature.
+    is_trusted: bool,
     /// Counts the request against its user's share.
     pub(crate) permit: Option<PoolPermit>,
 }
@@ -46,20 +48,16 @@ impl Admission {
         server: &Arc<Server>,
         connection: Arc<Activity>,
         input: &Arc<RequestInput>,
-        form: Option<FormExtras>,
+        form: Option<Form>,
         addressing: Addressing,
     ) -> Admission {
         let (server, input) = (Arc::clone(server), Arc::clone(input));
-        let admission = Admission { server, connection, input, form, addressing, record: Arc::default() };
-        admission.admit_form(None);
-        admission
+        Admission { server, connection, input, form, addressing, record: Arc::default() }
     }
 
-    /// Says whose memory the file of a form takes. s3s reads it after it has checked the signature, but before it calls a hook.
-    fn admit_form(&self, key: Option<&AccessKey>) {
-        if self.form.is_some() {
-            self.input.admit(self.server.context(key.map(|key| &key.info), &self.connection), BodyUse::Form);
-        }
+    /// Notes that s3s has found the signature right, and will get the request again without it.
+    pub(crate) fn trust_key(&self) {
+        self.record.lock().is_trusted = true;
     }
 
     /// Returns how far the request has come.
@@ -77,7 +75,6 @@ impl S3Auth for Admission {
             Some(key) => (key, true),
             None => (keys.fetch(&self.server.client, &id, None).await?, false),
         };
-        self.admit_form(Some(&key));
         let secret = key.secret.reveal().into();
         *self.record.lock() = AdmissionRecord { key: Some(key), is_cached, ..AdmissionRecord::default() };
         Ok(secret)
@@ -87,7 +84,8 @@ impl S3Auth for Admission {
 #[async_trait::async_trait]
 impl S3Access for Admission {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
-        let key = self.record.lock().key.clone().filter(|_| request.credentials().is_some());
+        let is_signed = request.credentials().is_some() || self.record.lock().is_trusted;
+        let key = self.record.lock().key.clone().filter(|_| is_signed);
         let context = self.server.context(key.as_ref().map(|key| &key.info), &self.connection);
         let (operation, headers) = (request.s3_op().name(), request.headers());
         self.record.lock().operation = Some(operation.to_owned());
@@ -116,12 +114,8 @@ impl S3Access for Admission {
     }
 
     async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
-        // Only Signature Version 4 names a region.
-        if request.credentials.is_some() && request.region.is_none() {
-            return Err(guard::version_2());
-        }
         let (context, input) = (Context::of(request)?, &mut request.input);
-        self.form.iter().try_for_each(|form| form.apply(input))?;
+        self.form.iter().try_for_each(|form| form.apply(&self.input, input))?;
         // The operation looks for digests in the headers. Those of the HTTP request describe the whole form.
         request.headers.clear();
         for (name, field) in [

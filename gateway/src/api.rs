@@ -11,7 +11,7 @@ mod xml;
 pub(crate) use list::TAGGING_XML;
 pub(crate) use xml::{Element, XmlDocument};
 
-use crate::guard::{Query, SIGNATURE_PARAMETERS};
+use crate::guard::{Query, SIGNATURE_PARAMETERS, VERSION_2_PARAMETERS};
 use http::HeaderMap;
 use list::{GUARDED_HEADERS, HARMLESS_HEADERS, HARMLESS_PARAMETERS, OPERATIONS, PROTOCOL_HEADERS, SIGNED_FORM_FIELDS};
 use s3s::dto::StorageClass;
@@ -96,7 +96,9 @@ impl Operation {
         let header = name.to_ascii_lowercase();
         // The guard has turned these into headers, which are checked too.
         let is_header = query.is_presigned()
-            && (header.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&header.as_str()))
+            && (header.starts_with("x-amz-")
+                || PRESIGNED_HEADERS.contains(&header.as_str())
+                || VERSION_2_PARAMETERS.contains(&name))
             || SIGNATURE_PARAMETERS.contains(&header.as_str());
         match self.effect {
             Effect::Reads => is_listed || is_header || !is_subresource(name, value),
@@ -126,7 +128,9 @@ impl Operation {
         if is_unreadable && matches!(self.effect, Effect::Changes { .. }) {
             return Err(s3_error!(InvalidArgument, "the value of {name} is not valid"));
         }
-        if name == "x-amz-storage-class" && !value.is_empty() && value != StorageClass::STANDARD.as_bytes() {
+        // An object of the second class gets more than it asks for.
+        let classes = ["", StorageClass::STANDARD, StorageClass::REDUCED_REDUNDANCY].map(str::as_bytes);
+        if name == "x-amz-storage-class" && !classes.contains(&value) {
             return Err(s3_error!(InvalidStorageClass, "the only storage class is STANDARD"));
         }
         Ok(())

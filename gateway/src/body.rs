@@ -11,6 +11,7 @@ pub(crate) use response::response_body;
 
 use crate::context::Context;
 use crate::error;
+use crate::guard::lenient::CheckedTrailers;
 use crate::memory::TransferPermit;
 use bytes::Bytes;
 use dfs_client::{ChunkSize, InodeId, Source, StageRequest};
@@ -18,10 +19,11 @@ use dfs_core::limit::SMALL_FILE_BYTES_MAX;
 use dfs_core::wire::metadata::{ChecksumAlgorithm, Digests, UploadTarget};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::StreamExt;
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
+use http_body::SizeHint;
 use s3s::dto::StreamingBlob;
 use s3s::stream::ByteStream;
-use s3s::{S3Error, S3Result, StdError, TrailingHeaders, s3_error};
+use s3s::{S3Error, S3Request, S3Result, StdError, TrailingHeaders, s3_error};
 use std::io;
 use std::sync::{Arc, OnceLock};
 
@@ -38,37 +40,33 @@ pub(crate) struct RequestBody {
 
 impl RequestBody {
     /// Checks the headers that describe a body. If the multipart upload has an `algorithm`, the body gets that checksum.
-    pub(crate) fn new(
-        context: &Context,
+    pub(crate) fn new<T>(
+        request: &S3Request<T>,
         body: Option<StreamingBlob>,
-        headers: &HeaderMap,
-        trailers: Option<TrailingHeaders>,
         algorithm: Option<ChecksumAlgorithm>,
     ) -> S3Result<RequestBody> {
-        let stream = body.unwrap_or_else(|| s3s::Body::empty().into());
-        let size = stream.remaining_length().exact().ok_or_else(|| s3_error!(MissingContentLength))?;
-        let mut expected = ExpectedDigests::of(headers)?.with_algorithm(algorithm)?;
-        if context.user().is_some() {
-            // s3s compares it for signed requests.
+        let (context, stream) = (Context::of(request)?, body.unwrap_or_else(|| s3s::Body::empty().into()));
+        let length = SizeHint::from(stream.remaining_length());
+        let size = length.upper().ok_or_else(|| s3_error!(MissingContentLength))?;
+        let mut expected = ExpectedDigests::of(&request.headers)?.with_algorithm(algorithm)?;
+        if request.region.is_some() {
+            // s3s compares it for Signature Version 4.
             expected.sha256 = None;
         }
+        let trailers =
+            request.trailing_headers.clone().or_else(|| request.extensions.get::<CheckedTrailers>()?.0.clone());
         let receiver = BodyReceiver {
             scope: context.world().scope.clone(),
             stream,
             rest: Bytes::new(),
-            size: size as u64,
-            missing: size as u64,
+            size: length.exact(),
+            missing: size,
             hashing: Some(Hashing::Idle(Box::new(expected.hasher()))),
             expected,
             trailers,
             digests: PendingDigests::default(),
         };
-        Ok(RequestBody { context: context.clone(), receiver })
-    }
-
-    /// Returns the size that the request states, in bytes.
-    pub(crate) fn size(&self) -> u64 {
-        self.receiver.size
+        Ok(RequestBody { context, receiver })
     }
 
     /// Reserves memory, and calls `upload` with the directory of the bucket and the bytes.
@@ -80,22 +78,26 @@ impl RequestBody {
         F: Future<Output = S3Result<T>>,
     {
         let RequestBody { context, mut receiver } = self;
-        let (size, digests) = (receiver.size, receiver.digests.clone());
+        let (stated, size, digests) = (receiver.size, receiver.missing, receiver.digests.clone());
         let permit = context.reserve(size, ChunkSize::default()).await?;
-        let source = |content| BodySource { content, size, digests: digests.clone(), permit: permit.clone() };
+        let source = |content, size| BodySource { content, size, digests: digests.clone(), permit: permit.clone() };
         if size > READ_BYTES as u64 {
             let directory = context.find_bucket(bucket).await?.info.directory;
-            return upload(directory, source(BodyContent::Arriving(Box::new(receiver)))).await;
+            return upload(directory, source(BodyContent::Arriving(Box::new(receiver)), stated)).await;
         }
         let bytes = receiver.read(READ_BYTES).await?;
-        context.in_bucket(bucket, |directory| upload(directory, source(BodyContent::Checked(bytes.clone())))).await
+        context
+            .in_bucket(bucket, |directory| {
+                upload(directory, source(BodyContent::Checked(bytes.clone()), Some(bytes.len() as u64)))
+            })
+            .await
     }
 }
 
 /// The bytes of a request, as the source of an upload. Its errors wrap an [`S3Error`].
 pub(crate) struct BodySource {
     content: BodyContent,
-    size: u64,
+    size: Option<u64>,
     digests: PendingDigests,
     permit: TransferPermit,
 }
@@ -119,7 +121,7 @@ impl BodySource {
 
 impl Source for BodySource {
     fn size(&self) -> Option<u64> {
-        Some(self.size)
+        self.size
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
@@ -147,7 +149,9 @@ struct BodyReceiver {
     stream: StreamingBlob,
     /// Received bytes that did not fit into the last piece.
     rest: Bytes,
-    size: u64,
+    /// Absent for the file of a form, which ends at a delimiter.
+    size: Option<u64>,
+    /// The number of bytes that follow; without a size, their limit.
     missing: u64,
     /// Absent after the end, and after an error.
     hashing: Option<Hashing>,
@@ -204,8 +208,13 @@ impl BodyReceiver {
     async fn collect(&mut self, length: usize) -> S3Result<Bytes> {
         let mut piece = Vec::with_capacity(length);
         while piece.len() < length {
-            if !self.has_more().await? {
-                return Err(incomplete());
+            match (self.has_more().await?, self.size) {
+                (true, _) => {}
+                (false, Some(_)) => return Err(incomplete()),
+                (false, None) => {
+                    self.missing = piece.len() as u64;
+                    break;
+                }
             }
             piece.extend_from_slice(&self.rest.split_to(self.rest.len().min(length - piece.len())));
         }

@@ -2,13 +2,16 @@
 
 use crate::error;
 use crate::gateway::Gateway;
-use crate::limit::BUCKET_CACHE_TIME;
+use crate::limit::{BUCKET_CACHE_TIME, CLIENT_CHECK_PERIOD, KEY_CHECK_PERIOD};
 use crate::memory::TransferPermit;
+use dfs_client::ClientError;
 use dfs_client::{ChunkSize, Client, InodeId, Waiter, World};
 use dfs_core::wire::metadata::{AccessKeyInfo, BucketName, FoundBucket, Signer};
+use futures_util::FutureExt;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Result, s3_error};
 use std::sync::Arc;
 use tokio::time::Instant;
+use tokio::time::sleep;
 
 /// The signer of a request, with a client that acts in its name. Each request has one in its extensions.
 #[derive(Clone)]
@@ -19,6 +22,7 @@ struct SignedClient {
     world: World,
     client: Client,
     user: Option<String>,
+    waiter: Arc<dyn Waiter>,
 }
 
 /// The directory that a bucket name had a short time ago.
@@ -45,9 +49,9 @@ impl Context {
         key: Option<&AccessKeyInfo>,
         waiter: Arc<dyn Waiter>,
     ) -> Context {
-        let client = client.signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), waiter);
+        let client = client.signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), Arc::clone(&waiter));
         let user = key.map(|key| key.user.clone());
-        Context(Arc::new(SignedClient { gateway: Arc::clone(gateway), world: world.clone(), client, user }))
+        Context(Arc::new(SignedClient { gateway: Arc::clone(gateway), world: world.clone(), client, user, waiter }))
     }
 
     /// Returns the context of a request.
@@ -88,6 +92,29 @@ impl Context {
     /// Reserves memory for `size` bytes that are held at once.
     pub(crate) async fn reserve_whole(&self, size: u64) -> S3Result<TransferPermit> {
         self.0.gateway.memory.reserve(self.user(), size, size).await
+    }
+
+    /// Runs long work in a bucket until it ends, its client has gone, or its key is revoked.
+    pub(crate) async fn while_wanted<T>(&self, bucket: &str, work: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+        let abandoned = async { while sleep(CLIENT_CHECK_PERIOD).map(|()| self.0.waiter.is_waiting()).await {} };
+        tokio::select! {
+            biased;
+            result = work => result,
+            () = abandoned => Err(error::of_client(ClientError::Abandoned)),
+            refusal = self.clone().until_revoked(bucket.to_owned()) => Err(refusal),
+        }
+    }
+
+    /// Waits until the leader no longer accepts the key of the request, and returns its error.
+    pub(crate) async fn until_revoked(self, bucket: String) -> S3Error {
+        loop {
+            sleep(KEY_CHECK_PERIOD / 2).await;
+            if let Err(error) = self.find_bucket(&bucket).await
+                && matches!(error.code(), S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::AccessDenied)
+            {
+                return error;
+            }
+        }
     }
 
     /// Asks the leader for a bucket, and remembers its directory.

@@ -60,6 +60,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::NotFound | Refusal::NotRegularFile => s3_error!(NoSuchKey, "there is no such key"),
         Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
         Refusal::AccessDenied { right, .. } => s3_error!(AccessDenied, "access denied: this needs the right `{right}`"),
+        Refusal::UserDisabled { .. } => s3_error!(AccessDenied, "{refusal}"),
         Refusal::NotPermitted | Refusal::NotObserver { .. } => of_bucket(BucketRefusal::Denied),
         Refusal::NameExists | Refusal::NameConflict | Refusal::NotDirectory | Refusal::DirectoryNotEmpty => {
             key_conflict("a key cannot be both an object and the directory of other objects")
@@ -106,7 +107,9 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         BucketRefusal::TooManyBuckets { .. } => S3ErrorCode::TooManyBuckets,
         BucketRefusal::NotEmpty => S3ErrorCode::BucketNotEmpty,
         BucketRefusal::WrongState | BucketRefusal::HasHardLinks => S3ErrorCode::InvalidBucketState,
-        BucketRefusal::Locked | BucketRefusal::Denied => S3ErrorCode::AccessDenied,
+        BucketRefusal::Locked | BucketRefusal::LockNotAllowed { .. } | BucketRefusal::Denied => {
+            S3ErrorCode::AccessDenied
+        }
         BucketRefusal::NoSuchVersion => S3ErrorCode::NoSuchVersion,
         BucketRefusal::IsMarker => S3ErrorCode::MethodNotAllowed,
         BucketRefusal::ConditionFailed => S3ErrorCode::PreconditionFailed,
@@ -124,7 +127,13 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         BucketRefusal::Conflict(_) => return key_conflict(refusal),
         BucketRefusal::NoRoom => return quota_exceeded(refusal),
     };
-    S3Error::with_message(code, refusal.to_string())
+    let advice = match refusal {
+        BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {
+            "; if a directory has this name, an admin can make it a bucket with `dfs-cli s3 bucket adopt`"
+        }
+        _ => "",
+    };
+    S3Error::with_message(code, format!("{refusal}{advice}"))
 }
 
 /// Converts the reason why no file can have a key as its name.

@@ -3,12 +3,15 @@
 use crate::access_log::{AccessRecord, LoggedBody};
 use crate::admission::{Admission, AdmissionRecord};
 use crate::cors;
-use crate::guard::{self, Form, Framing, RequestInput};
+use crate::guard::lenient::{self, CheckedTrailers, SignatureCheck, VerbatimHeaders};
+use crate::guard::{self, Form, Framing, Query, RequestInput};
 use crate::host::Addressing;
 use crate::limit::{
-    CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_BYTES_MAX, FORM_FIELDS_BYTES_MAX, PRESIGNED_SECONDS_MAX,
+    CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX, PERMIT_WAIT,
+    PRESIGNED_SECONDS_MAX, TURN_TIME,
 };
 use crate::operation::Operations;
+use crate::pool::slow_down;
 use crate::server::{RunningRequest, Server};
 use dfs_core::wire::metadata::CorsRule;
 use http::request::Parts;
@@ -17,7 +20,25 @@ use hyper::body::Incoming;
 use s3s::config::{S3Config, S3ConfigProvider, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
+use std::pin::pin;
 use std::sync::Arc;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The headers that can cause a 412, in the order in which they are evaluated.
+const CONDITIONS: [&str; 10] = [
+    "x-amz-copy-source-If-Match",
+    "x-amz-copy-source-If-Unmodified-Since",
+    "x-amz-copy-source-If-None-Match",
+    "x-amz-copy-source-If-Modified-Since",
+    "If-Match",
+    "If-Unmodified-Since",
+    "If-None-Match",
+    "x-amz-if-match-size",
+    "x-amz-if-match-last-modified-time",
+    "x-amz-if-match-initiated-time",
+];
+const WRONG_SIGNATURE: &str =
+    "the signature is wrong; check the secret of the key, and that no proxy changes the host or the path";
 
 /// The settings of s3s.
 pub(crate) struct LibrarySettings {
@@ -32,7 +53,7 @@ impl LibrarySettings {
         let with_skew = |seconds| {
             let mut config = S3Config::default();
             config.xml_max_body_size = DOCUMENT_BYTES_MAX;
-            config.post_object_max_file_size = FORM_BYTES_MAX as u64;
+            config.post_object_max_file_size = FORM_FILE_BYTES_MAX;
             (config.form_max_field_size, config.form_max_fields_size) = (FORM_FIELDS_BYTES_MAX, FORM_FIELDS_BYTES_MAX);
             config.presigned_url_max_skew_time_secs = seconds;
             Arc::new(StaticConfigProvider::new(Arc::new(config)))
@@ -57,22 +78,52 @@ pub(crate) async fn serve(
 }
 
 async fn respond(server: Arc<Server>, request: Request<Incoming>, running: RunningRequest) -> Response<LoggedBody> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     if let Some(response) = server.gateway.health.respond(&server, &head).await {
         return response.map(LoggedBody::unlogged);
     }
     let record = AccessRecord::begin(&server, &head, running);
-    let mut exchange = Exchange { server, head, input: RequestInput::new(body), record };
-    let response = match exchange.head.method {
-        Method::OPTIONS => exchange.preflight().await,
-        _ => exchange.execute().await,
+    let (gateway, began) = (Arc::clone(&server.gateway), Instant::now());
+    let take_turn = || timeout(PERMIT_WAIT, gateway.turns.acquire());
+    let may_be_signed = head.method == Method::POST
+        || head.method != Method::OPTIONS
+            && (head.headers.contains_key(header::AUTHORIZATION) || Query::of(&head.uri).is_presigned());
+    let sent = lenient::transcode(&mut head.headers);
+    let mut exchange = Exchange { server, head, sent, input: RequestInput::new(body), record };
+    if may_be_signed {
+        let response = exchange.execute().await;
+        let AdmissionRecord { key, operation, .. } = &exchange.record.admission;
+        if key.is_none() || operation.is_none() {
+            // It has had its turn without waiting, so the next request on its connection waits.
+            let (spent, _turn) = (began.elapsed(), take_turn().await);
+            sleep(spent.min(TURN_TIME)).await;
+        }
+        return exchange.complete(response).await;
+    }
+    let Ok(turn) = take_turn().await else {
+        // Without `Origin`, the response needs no request to the leader.
+        exchange.head.headers.remove(header::ORIGIN);
+        return exchange.complete(Err(slow_down())).await;
     };
-    exchange.complete(response).await
+    let mut serving = pin!(async {
+        let response = match exchange.head.method {
+            Method::OPTIONS => exchange.preflight().await,
+            _ => exchange.execute().await,
+        };
+        exchange.complete(response).await
+    });
+    if let Ok(response) = timeout(TURN_TIME, &mut serving).await {
+        return response;
+    }
+    drop(turn);
+    serving.await
 }
 
 struct Exchange {
     server: Arc<Server>,
     head: Parts,
+    /// The headers that were not sent in UTF-8.
+    sent: VerbatimHeaders,
     input: Arc<RequestInput>,
     record: AccessRecord,
 }
@@ -97,9 +148,10 @@ impl Exchange {
     }
 
     async fn execute(&mut self) -> S3Result<HttpResponse> {
-        let framing = guard::check(&mut self.head)?;
+        let now = self.server.world.wall_clock.now();
+        let framing = guard::check(&mut self.head, now)?;
         let form = match framing {
-            Framing::Form => Some(Form::read(&self.input).await?),
+            Framing::Form => Some(Form::read(&self.input, now).await?),
             _ => None,
         };
         let response = self.attempt(framing, form.as_ref()).await?;
@@ -120,18 +172,35 @@ impl Exchange {
 
     /// Hands the request to s3s. Its hooks get no request of their own, so each attempt builds a service.
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
-        let extras = form.map(|form| form.extras.clone());
         let (connection, addressing) = (self.record.running.activity(), self.addressing()?);
-        let admission = Admission::new(&self.server, connection, &self.input, extras, addressing);
-        let (settings, mut service) = (&self.server.library, S3ServiceBuilder::new(Operations));
-        service.set_config(Arc::clone(if form.is_some() { &settings.for_forms } else { &settings.usual }));
-        service.set_host(self.server.gateway.domains.clone());
-        service.set_auth(admission.clone());
-        service.set_access(admission.clone());
-        let body = self.input.body(framing, form);
-        let response = service.build().call(Request::from_parts(self.head.clone(), body)).await;
+        let admission = Admission::new(&self.server, connection, &self.input, form.cloned(), addressing);
+        let settings = if form.is_some() { &self.server.library.for_forms } else { &self.server.library.usual };
+        let call = async |head: Parts, body: Body, check: Option<SignatureCheck>| {
+            let mut service = S3ServiceBuilder::new(Operations);
+            service.set_config(Arc::clone(settings));
+            service.set_host(self.server.gateway.domains.clone());
+            service.set_auth(admission.clone());
+            service.set_access(admission.clone());
+            check.into_iter().for_each(|check| service.set_route(check));
+            let response = service.build().call(Request::from_parts(head, body)).await;
+            response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))
+        };
+        let check = (form.is_none() && !lenient::replacements(&self.head).is_empty()).then(SignatureCheck::default);
+        let body = form.map_or_else(|| self.input.body(framing), Form::stand_in);
+        let mut response = call(self.head.clone(), body, check.clone()).await;
+        // s3s looks at the region only once the signature is right. It takes none with capitals, such as the `US` of s3cmd.
+        let message = response.as_ref().ok().and_then(|response| error_field(response, "Message"));
+        let has_odd_region =
+            framing == Framing::Plain && message.is_some_and(|text| text.starts_with("invalid credential region"));
+        let passed = check.and_then(|check| check.passed()).map(|request| (request.input, request.trailing_headers));
+        if let Some((body, trailers)) = passed.or_else(|| has_odd_region.then(|| (self.input.body(framing), None))) {
+            let mut head = lenient::without_signature(&self.head, &self.sent);
+            head.extensions.insert(CheckedTrailers(trailers));
+            admission.trust_key();
+            response = call(head, body, None).await;
+        }
         self.record.admission = admission.finish();
-        let response = response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+        let response = response?;
         if let Some(fault) = self.input.take_fault() {
             return Err(fault);
         }
@@ -155,7 +224,16 @@ impl Exchange {
         }
         let (id, code) = (self.record.id.clone(), error_field(&response, "Code"));
         if let Some(text) = error_text(&response) {
-            *response.body_mut() = text.replace("</Error>", &format!("<RequestId>{id}</RequestId></Error>")).into();
+            let condition = CONDITIONS.into_iter().find(|name| self.head.headers.contains_key(*name));
+            let details = match (code.as_deref(), condition) {
+                (Some("PreconditionFailed"), Some(condition)) => format!("<Condition>{condition}</Condition>"),
+                (Some("SignatureDoesNotMatch"), _) if !text.contains("<Message>") => {
+                    format!("<Message>{WRONG_SIGNATURE}</Message>")
+                }
+                _ => String::new(),
+            };
+            *response.body_mut() =
+                text.replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>")).into();
         }
         let is_unavailable = code.as_deref() == Some(S3ErrorCode::ServiceUnavailable.as_str());
         if self.head.method != Method::OPTIONS && self.head.headers.contains_key(header::ORIGIN) && !is_unavailable {

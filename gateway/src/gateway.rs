@@ -4,7 +4,7 @@ use crate::context::{CachedBucket, CachedOwner};
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
-use crate::limit::{CACHED_BUCKETS_MAX, FORMS_BYTES_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX};
+use crate::limit::{CACHED_BUCKETS_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX, TURNS_MAX};
 use crate::memory::GatewayMemory;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
@@ -53,8 +53,8 @@ pub struct Gateway {
     pub(crate) requests: Pool,
     /// The bytes of large signed chunks. With one pool for both, all transfers could wait for each other.
     pub(crate) signed_chunks: Pool,
-    /// The bytes of POST forms.
-    pub(crate) forms: Pool,
+    /// Requests without a valid key take turns, so that signed ones find the CPU and the leader free.
+    pub(crate) turns: Semaphore,
     pub(crate) connections: Arc<Semaphore>,
     /// Tells idle connections that a new one waits for a place.
     pub(crate) crowded: Notify,
@@ -75,7 +75,7 @@ impl Gateway {
             memory: GatewayMemory::new(options.memory_bytes),
             requests: Pool::new(options.connections_max),
             signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32),
-            forms: Pool::new(FORMS_BYTES_MAX as u32),
+            turns: Semaphore::new(TURNS_MAX),
             connections: Arc::new(Semaphore::new(options.connections_max as usize)),
             crowded: Notify::new(),
             health: HealthCheck::default(),

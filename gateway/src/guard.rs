@@ -4,11 +4,13 @@
 //! |---|---|
 //! | accepts `x-amz-*` headers that are not signed | refuses them, except `x-amz-content-sha256` |
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
-//! | accepts Signature Version 2, which need not expire | refuses it |
-//! | accepts presigned URLs of any lifetime | allows seven days |
+//! | accepts Signature Version 2 in a header, where it never expires | refuses that |
+//! | accepts links and forms of any lifetime | allows seven days |
+//! | lets parameters that version 2 does not sign choose the operation | refuses them |
+//! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |
 //! | ignores the `x-amz-*` parameters of a presigned URL | turns them into headers |
 //! | stores the framing of `aws-chunked` unless a header signs the request | refuses that |
-//! | reads a form into memory before it checks the policy | bounds size, time and the memory of each user: [`form`] |
+//! | reads the file of a form into memory | gives it a stand-in, and streams the file: [`form`] |
 //! | compares only the first of a list of content types with the policy of a form | compares each |
 //! | holds each chunk whole, and accepts a body that ends between two | cuts or bounds chunks, and requires the last: [`chunk`] |
 //! | fails with 500 if an empty body has another SHA-256 | responds with 400 |
@@ -20,14 +22,16 @@
 mod chunk;
 mod form;
 mod input;
+pub(crate) mod lenient;
 
-pub(crate) use form::{Form, FormExtras};
+pub(crate) use form::Form;
 pub(crate) use input::{BodyUse, RequestInput};
 
 use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
 use crate::error;
-use crate::limit::PRESIGNED_SECONDS_MAX;
+use crate::limit::{CLOCK_SKEW_SECONDS_MAX, PRESIGNED_SECONDS_MAX};
+use dfs_core::time::WallTime;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
@@ -60,6 +64,14 @@ pub(crate) const SIGNATURE_PARAMETERS: [&str; 8] = [
     "x-amz-signedheaders",
 ];
 
+/// The parameters that make a link with Signature Version 2.
+pub(crate) const VERSION_2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId", "Expires", "Signature"];
+/// The parameters that version 2 signs, of those that the gateway knows, and besides those that begin with `response-`.
+const SIGNED_BY_VERSION_2: &str = "acl cors delete lifecycle location object-lock partNumber policy tagging uploadId uploads versionId versioning versions";
+/// It does not sign these, as in Amazon S3. They only choose a part of a listing.
+const LISTING_IN_VERSION_2: &str = "continuation-token delimiter encoding-type key-marker list-type marker max-keys max-parts \
+    max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker";
+
 /// How the body of a request is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -77,7 +89,7 @@ pub(crate) enum Framing {
 }
 
 /// Checks the head of a request, and returns the framing of its body.
-pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
+pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     let headers = &request.headers;
     for name in SINGLE_HEADERS {
         let mut values = headers.get_all(name).iter();
@@ -87,9 +99,6 @@ pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
     }
     let query = Query::of(&request.uri);
     let (has_header, has_query) = (headers.contains_key(header::AUTHORIZATION), query.is_presigned());
-    if query.has("Signature") {
-        return Err(version_2());
-    }
     let content_type = text(headers, "content-type").unwrap_or_default().to_ascii_lowercase();
     let is_form = request.method == Method::POST && content_type.starts_with("multipart/form-data");
     if u8::from(has_header) + u8::from(has_query) + u8::from(is_form) > 1 {
@@ -97,6 +106,15 @@ pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
     }
     if let Some(authorization) = text(headers, "authorization") {
         check_signed_headers(headers, signed_headers_of(authorization)?)?;
+    } else if query.has("Signature") {
+        query.check_version_2(now)?;
+        // It signs all of them, but s3s would skip these.
+        if let Some((name, _)) =
+            headers.iter().find(|(name, value)| name.as_str().starts_with("x-amz-") && !is_utf8(value))
+        {
+            return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
+        }
+        query.add_headers(&request.method, &mut request.headers)?;
     } else if has_query {
         check_signed_headers(headers, query.signed_headers()?)?;
         query.add_headers(&request.method, &mut request.headers)?;
@@ -110,8 +128,18 @@ pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
     if is_form { Ok(Framing::Form) } else { framing(headers, has_header) }
 }
 
-/// Returns the error for a request with Signature Version 2.
-pub(crate) fn version_2() -> S3Error {
+/// Refuses a link or a form that is valid for too long.
+fn check_expiry(seconds: i64, now: WallTime) -> S3Result<()> {
+    let latest = (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
+    if seconds <= latest {
+        Ok(())
+    } else {
+        Err(s3_error!(AccessDenied, "a link or a form must expire within seven days"))
+    }
+}
+
+/// Returns the error for a header with Signature Version 2.
+fn version_2() -> S3Error {
     s3_error!(InvalidRequest, "this kind of signature is not supported; use AWS4-HMAC-SHA256 (Signature Version 4)")
 }
 
@@ -188,7 +216,26 @@ impl Query {
 
     /// Returns true if the query has the signature of the request.
     pub(crate) fn is_presigned(&self) -> bool {
-        self.has("X-Amz-Signature")
+        self.has("X-Amz-Signature") || self.has("Signature")
+    }
+
+    /// Checks the lifetime of a link with Signature Version 2, and that its holder cannot make another request of it.
+    fn check_version_2(&self, now: WallTime) -> S3Result<()> {
+        for (name, _) in &self.0 {
+            let mut listed =
+                SIGNED_BY_VERSION_2.split(' ').chain(LISTING_IN_VERSION_2.split(' ')).chain(VERSION_2_PARAMETERS);
+            let is_header = name.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&name.as_str());
+            if !(is_header || name.starts_with("response-") || listed.any(|listed| listed == name)) {
+                let name = name.escape_default();
+                return Err(s3_error!(
+                    AccessDenied,
+                    "Signature Version 2 does not sign the parameter {name}; use version 4"
+                ));
+            }
+            // s3s leaves a repeated one out of the signature.
+            self.only(name)?;
+        }
+        check_expiry(self.only("Expires")?.parse().map_err(|_| malformed_query("Expires is no number"))?, now)
     }
 
     fn has(&self, wanted: &str) -> bool {

@@ -22,13 +22,11 @@ pub(crate) const PERMIT_WAIT: Duration = Duration::from_secs(10);
 pub(crate) const HEAD_BYTES_MAX: usize = 64 * KIB;
 /// Maximum size of an XML or JSON body, in bytes.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 2 * MIB;
-/// Maximum size of a POST form with its file, in bytes.
-pub(crate) const FORM_BYTES_MAX: usize = 16 * MIB;
+/// Maximum size of the file of a POST form, in bytes. The same as in Amazon S3.
+pub(crate) const FORM_FILE_BYTES_MAX: u64 = 5 << 30;
 /// Maximum size of the fields of a POST form before its file, in bytes.
 pub(crate) const FORM_FIELDS_BYTES_MAX: usize = 64 * KIB;
-/// The memory for the files of all POST forms, in bytes.
-pub(crate) const FORMS_BYTES_MAX: usize = 4 * FORM_BYTES_MAX;
-/// The slowest rate at which a form or a document may arrive, in bytes per second. It gets [`STALL`] in addition.
+/// The slowest rate at which the fields of a form or a document may arrive, in bytes per second. It gets [`STALL`] in addition.
 pub(crate) const BUFFERED_RATE_MIN: u64 = 32 * KIB as u64;
 /// Maximum size of a signed chunk of an `aws-chunked` body, in bytes.
 pub(crate) const SIGNED_CHUNK_BYTES_MAX: usize = 16 * MIB;
@@ -57,3 +55,12 @@ pub(crate) const KEY_FETCH_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) const CACHED_BUCKETS_MAX: usize = 10_000;
 /// For how long the directory or the owner of a bucket is remembered.
 pub(crate) const BUCKET_CACHE_TIME: Duration = Duration::from_secs(2);
+
+/// Maximum number of requests without a valid key that are worked on at once.
+pub(crate) const TURNS_MAX: usize = 16;
+/// Such a request gives up its turn after this time, and goes on. So a slow upload holds up no others.
+pub(crate) const TURN_TIME: Duration = Duration::from_millis(250);
+/// How often long work checks that its client is still there.
+pub(crate) const CLIENT_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// A response with more bytes ends if its key is revoked meanwhile.
+pub(crate) const WATCHED_BYTES_MIN: u64 = 16 * MIB as u64;

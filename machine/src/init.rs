@@ -66,7 +66,12 @@ impl Founding {
             admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
             Ok(admin.admin().set_key_host(&file.name).await?)
         };
-        let file = found(world, &root, admin.clone(), enrolment, ClusterSettings::default(), finish).await?;
+        // A stolen key of a user then cannot destroy what it has deleted.
+        let settings = ClusterSettings {
+            purge_after_ms: ClusterSettings::default().delete_grace_ms,
+            ..ClusterSettings::default()
+        };
+        let file = found(world, &root, admin.clone(), enrolment, settings, finish).await?;
         directory.privileges.as_caller(|| {
             crate::client_file::write(&self.client_file, file.cluster, file.metadata.clone(), &admin, key)
         })?;

@@ -15,9 +15,10 @@ use crate::state::Author;
 use crate::volume::{AttributeUpdate, OpenDirectory, OpenFile, Volume};
 use crate::{MountSettings, MountSource, MountStatus};
 use bytes::Bytes;
-use dfs_client::{Client, SessionId, World};
+use dfs_client::{Client, Right, SessionId, World};
 use dfs_core::id::OperationId;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType};
+use dfs_core::wire::metadata::{DEFAULT_ACL, is_acl};
 use dfs_transport::world::OwnedTask;
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -44,14 +45,13 @@ pub struct FileSystem {
 pub struct DirectoryPage {
     volume: Arc<Volume>,
     directory: OwnedMutexGuard<OpenDirectory>,
-    offset: u64,
 }
 
 impl DirectoryPage {
     /// Calls `add` with the offset of the next entry, a name and its entry, until it returns true because it had no room. Does
     /// not call it at the end of the directory. The entries `.` and `..` need not be forgotten.
     pub fn fill(self, add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
-        self.volume.list(&self.directory, self.offset, add);
+        self.volume.list(&self.directory, add);
     }
 }
 
@@ -71,6 +71,11 @@ impl FileSystem {
     #[must_use]
     pub fn called_by(&self, caller: Caller) -> FileSystem {
         FileSystem { caller, ..self.clone() }
+    }
+
+    /// Returns the program for which this makes requests.
+    pub(crate) fn caller(&self) -> Caller {
+        self.caller
     }
 
     /// Sets the caches that must be told about changes. Later calls do nothing.
@@ -118,10 +123,13 @@ impl FileSystem {
         self.volume.space(&*self.inode(inode).await?).await
     }
 
-    /// Finds a name in a directory.
+    /// Finds a name in a directory. For a file handle, `.` finds any inode by its number, and `..` the parent of a directory.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
-        let directory = self.inode(directory).await?;
-        let inode = self.volume.look_up(&directory, name, self.caller.thread).await?;
+        let inode = match name.as_encoded_bytes() {
+            b"." => self.volume.find_by_handle(directory).await?,
+            b".." => self.volume.find_parent(&self.inode(directory).await?).await?,
+            _ => self.volume.look_up(&*self.inode(directory).await?, name, self.caller.thread).await?,
+        };
         self.volume.update_found(&inode).await?;
         Ok(self.entry(&inode))
     }
@@ -140,10 +148,47 @@ impl FileSystem {
         Ok(self.volume.attributes(&inode))
     }
 
+    /// Like [`FileSystem::attributes`], before a read through a handle.
+    pub async fn attributes_of_open(&self, inode: InodeNumber, handle: HandleNumber) -> Result<Attributes, Errno> {
+        let attributes = self.attributes(inode).await?;
+        let file = self.volume.files.get(handle).ok().filter(|file| file.inode.number() == inode);
+        file.map_or(Ok(()), |file| self.volume.check_revision(&file)).map(|()| attributes)
+    }
+
+    /// Returns true if the caller need not check permissions. See [`MountSettings::is_personal`].
+    #[must_use]
+    pub fn is_personal(&self) -> bool {
+        self.volume.settings.is_personal
+    }
+
+    /// Fails with `EACCES` unless the grants allow what a mode of access(2) asks for.
+    pub async fn check_access(&self, inode: InodeNumber, wanted: i32) -> Result<(), Errno> {
+        let inode = self.inode(inode).await?;
+        let Attributes { kind, mode, .. } = self.volume.attributes(&inode);
+        if wanted & libc::W_OK != 0 {
+            self.volume.require(&inode, Right::Write.into()).await?;
+        }
+        // A directory without rights may still lead to one with a grant.
+        if wanted & libc::R_OK != 0 && kind != FileKind::Directory {
+            self.volume.require(&inode, Right::Read.into()).await?;
+        }
+        if wanted & libc::X_OK != 0 && kind != FileKind::Directory && mode & 0o111 == 0 {
+            Err(Errno::ACCESS)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Changes attributes or the size, and returns the new attributes.
     pub async fn set_attributes(&self, inode: InodeNumber, request: AttributeRequest) -> Result<Attributes, Errno> {
         let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
         let (volume, inode) = (&self.volume, self.inode(inode).await?);
+        let is_other =
+            user.is_some_and(|id| id != volume.owner.user) || group.is_some_and(|id| id != volume.owner.group);
+        if self.is_personal() && is_other {
+            return Err(Errno::PERM);
+        }
+        let [user, group] = [user, group].map(|id| id.filter(|_| !self.is_personal()));
         let file = handle.filter(|_| size.is_some()).map(|handle| volume.files.get(handle)).transpose()?;
         let now = volume.now();
         let [modified, accessed] = [modified, accessed].map(|time| match time? {
@@ -188,6 +233,7 @@ impl FileSystem {
         must_exist: Option<bool>,
     ) -> Result<(), Errno> {
         check_namespace(&change.name)?;
+        let must_exist = must_exist.filter(|_| !is_acl(&change.name));
         self.volume.set_extended(&self.inode(inode).await?, change, must_exist, self.session()?).await
     }
 
@@ -339,11 +385,16 @@ impl FileSystem {
         Ok(self.volume.open_directory(self.inode(inode).await?, self.caller.thread))
     }
 
-    /// Returns entries of a directory, from `offset` on. The first offset is zero.
+    /// Makes the names in a directory durable and visible: fsync(2).
+    pub async fn synchronise_directory(&self, inode: InodeNumber) -> Result<(), Errno> {
+        self.volume.synchronise_directory(&*self.inode(inode).await?).await
+    }
+
+    /// Returns the entries of a directory after `offset`: zero, or one that any listing of this directory has given.
     pub async fn read_directory(&self, handle: HandleNumber, offset: u64) -> Result<DirectoryPage, Errno> {
         let mut directory = self.volume.directories.get(handle)?.lock_owned().await;
         self.volume.seek(&mut directory, offset).await?;
-        Ok(DirectoryPage { volume: Arc::clone(&self.volume), directory, offset })
+        Ok(DirectoryPage { volume: Arc::clone(&self.volume), directory })
     }
 
     /// Drops the handle of a directory.
@@ -379,7 +430,8 @@ impl FileSystem {
     }
 
     async fn updated(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        let inode = self.inode(number).await?;
+        // The kernel asks for access control lists while it resolves a path. So this leaves a guessed name to the next request.
+        let inode = self.volume.inode(number, 0).await?;
         self.volume.update_attributes(&inode).await?;
         Ok(inode)
     }
@@ -418,7 +470,10 @@ impl FileSystem {
         self.end_operation();
         let parent = self.volume.attributes(directory);
         let group = if u32::from(parent.mode) & libc::S_ISGID == 0 { owner.group } else { parent.owner.group };
-        let (mode, owner) = (Some(mode.into()), Some(FileOwner { group, ..owner }));
+        let umask = if directory.state.lock().extended.0.contains_key(DEFAULT_ACL) { 0 } else { self.caller.umask };
+        // For a personal mount the cluster chooses the owner, as it does for the command line.
+        let (mode, owner) =
+            (Some((mode & !umask).into()), (!self.is_personal()).then_some(FileOwner { group, ..owner }));
         FileAttributes { file_type, modified: self.volume.now(), accessed: None, mode, owner }
     }
 
@@ -440,5 +495,5 @@ impl FileSystem {
 
 /// Other namespaces of extended attributes would let one client give privileges on the machines of others.
 fn check_namespace(name: &str) -> Result<(), Errno> {
-    if name.starts_with("user.") { Ok(()) } else { Err(Errno::NOTSUP) }
+    if name.starts_with("user.") || is_acl(name) { Ok(()) } else { Err(Errno::NOTSUP) }
 }

@@ -49,6 +49,8 @@ pub struct Caller {
     pub thread: u32,
     /// True if a write, a truncation or a change of attributes must clear the set-user-ID and set-group-ID bits.
     pub clears_set_id: bool,
+    /// The permissions that new files and directories do not get, unless their directory has a default access control list.
+    pub umask: u32,
 }
 
 /// What stat(2) shows of an inode, including the changes that are not stored yet.

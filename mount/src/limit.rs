@@ -85,6 +85,8 @@ pub const MERGE_BACKOFF: Backoff = Backoff::new(5_000, 60_000);
 pub const MERGES_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Entries that all open directories request at once.
 pub const LISTED_ENTRIES_MAX: usize = 8 * 1024;
+/// The names that were listed last, in bytes. A listing can continue after one of them even if it is gone.
+pub const RECENT_POSITIONS_BYTES_MAX: usize = 4 << 20;
 /// Bytes that are written to one temporary file before they are stored.
 pub const SPILLED_BYTES_MAX: u64 = 1024 * MIB as u64;
 /// Changes are stored after this time, also if the file stays open.

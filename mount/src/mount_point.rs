@@ -7,7 +7,7 @@ use dfs_core::id::ClusterId;
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::name::NameBytes;
 use rustix::io::Errno;
-use rustix::mount::UnmountFlags;
+use rustix::mount::{MountFlags, UnmountFlags};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -149,6 +149,17 @@ impl MountPoint {
         } else {
             Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
         }
+    }
+
+    /// Changes whether the kernel refuses changes, and whether it refuses to start programs. Only root may do that.
+    ///
+    /// # Errors
+    /// Programs have files open for writing.
+    pub fn remount(&self, is_read_only: bool, refuses_programs: bool) -> io::Result<()> {
+        let mut flags = MountFlags::NOATIME | MountFlags::NODEV | MountFlags::NOSUID;
+        flags.set(MountFlags::RDONLY, is_read_only);
+        flags.set(MountFlags::NOEXEC, refuses_programs);
+        Ok(rustix::mount::mount_remount(&self.path, flags, "")?)
     }
 
     /// Lets the kernel send larger reads than 128 KiB. Only root may do that.

@@ -45,8 +45,10 @@ struct NamedInode {
     id: InodeId,
     /// A time at which it had the name.
     seen: Instant,
-    /// The walk for which the name was listed, until that has looked it up.
+    /// The walk for which the name was listed.
     walk: Weak<Walk>,
+    /// The number of lookups that the listing may still answer.
+    guesses: u8,
 }
 
 impl NameTable {
@@ -62,14 +64,16 @@ impl NameTable {
     /// Records that a name was listed for a walk.
     pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
         if let Some(inode) = self.inodes.get_mut(name) {
-            inode.walk = Arc::downgrade(walk);
+            (inode.walk, inode.guesses) = (Arc::downgrade(walk), 2);
         }
     }
 
-    /// Returns the inode of a name that was just listed for a running walk of this thread, once.
-    pub fn take_listed(&mut self, name: &EntryName, thread: u32, now: Instant) -> Option<InodeId> {
+    /// Returns the inode of a name that was just listed for a running walk of this thread, once. If that guess `is_unchecked`, it is given
+    /// once more: `ls -l` looks up each name for its attributes, and again for its access control list.
+    pub fn take_listed(&mut self, name: &EntryName, thread: u32, is_unchecked: bool, now: Instant) -> Option<InodeId> {
         let inode = self.inodes.get_mut(name)?;
-        let is_own = std::mem::take(&mut inode.walk).upgrade()?.thread == thread;
+        inode.guesses = inode.guesses.checked_sub(1).filter(|left| *left > 0 || is_unchecked)?;
+        let is_own = inode.walk.upgrade()?.thread == thread;
         (is_own && now < inode.seen + CACHE_TIME).then_some(inode.id)
     }
 
@@ -92,7 +96,7 @@ impl NameTable {
     pub fn insert(&mut self, name: EntryName, inode: InodeId, seen: Instant) {
         self.remove(&name);
         self.names.entry(inode).or_default().insert(name.clone());
-        self.inodes.insert(name, NamedInode { id: inode, seen, walk: Weak::new() });
+        self.inodes.insert(name, NamedInode { id: inode, seen, walk: Weak::new(), guesses: 0 });
     }
 
     pub fn remove(&mut self, name: &EntryName) {

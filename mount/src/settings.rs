@@ -15,6 +15,9 @@ pub struct MountSettings {
     pub is_read_only: bool,
     /// If true, other users can use the mount, as far as permissions allow.
     pub allows_others: bool,
+    /// If true, all files seem to belong to the user of this process, and only grants decide what is allowed. Otherwise the kernel
+    /// also enforces owners, modes and access control lists.
+    pub is_personal: bool,
     /// Tells operators whose locks those of this mount are, such as its host and its mount point.
     pub label: String,
     /// If true, a file that is created with `O_EXCL` is stored with its first content, like any other. If another client has

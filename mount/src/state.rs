@@ -16,8 +16,11 @@ pub use room::{KnownRoom, RoomLedger, is_scarce};
 pub use write_back::{OnFailure, StoreProgress};
 
 use crate::limit::CACHE_TIME;
+use crate::names::EntryName;
 use dfs_client::{FileInfo, FileSnapshot, InodeId, Rights};
+use dfs_core::id::CommitNumber;
 use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{Acl, DEFAULT_ACL, FileMode, posix_mode};
 use dfs_core::wire::metadata::{ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
 use kernel_view::KernelView;
 use std::sync::Arc;
@@ -60,6 +63,10 @@ pub struct InodeState {
     pub is_sealed: bool,
     /// True if the cluster did not have the inode at the last request.
     pub is_gone: bool,
+    /// The name of a directory that exists only while it has files.
+    pub implied_name: Option<EntryName>,
+    /// The newest content that the file was known to have.
+    newest: Option<CommitNumber>,
     pub handles: u32,
     /// The number of handles that can write.
     pub writers: u32,
@@ -105,6 +112,8 @@ impl InodeState {
             rights: Rights::NONE,
             is_sealed: false,
             is_gone: false,
+            implied_name: None,
+            newest: None,
             handles: 0,
             writers: 0,
             losses: Losses::NONE,
@@ -170,6 +179,17 @@ impl InodeState {
         self.pending
             .attributes
             .apply(FileAttributes { modified: touched.unwrap_or(self.attributes.modified), ..self.attributes })
+    }
+
+    /// Gives a new file the access control list that the cluster will give it.
+    pub fn inherit_acl(&mut self, directory: &InodeState) {
+        let default =
+            Acl::stored(&directory.extended, DEFAULT_ACL).filter(|_| self.attributes.file_type != FileType::Symlink);
+        if let Some((default, mode)) = default.zip(self.attributes.mode) {
+            default.inherited(mode).assign(&mut self.attributes, &mut self.extended);
+            // The cluster expects this mode, and computes the stored one itself.
+            self.attributes.mode = self.shown_mode();
+        }
     }
 
     /// Returns true if the last change is not stored.
@@ -309,6 +329,7 @@ impl InodeState {
                 (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
                 (self.links, self.is_gone) = (u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX), false);
                 self.parent = info.parent;
+                self.implied_name.take_if(|_| info.is_kept);
             }
             ListEntry::File(info) if self.has_new_bytes() => {
                 self.take_attributes(info);
@@ -338,8 +359,33 @@ impl InodeState {
 
     /// Sets the stored content, which the kernel has not cached.
     pub fn set_content(&mut self, content: Arc<FileSnapshot>) {
+        self.newest = self.newest.max(self.file().map(|known| known.info.commit));
         self.life.handle_content(content);
         self.generation += 1;
+    }
+
+    /// Returns true if the file has older bytes than it had. Apart from replies out of order, only a recovery does that.
+    pub fn has_gone_back(&self) -> bool {
+        self.file().is_some_and(|file| Some(file.info.commit) < self.newest)
+    }
+
+    /// Returns true if this directory went with its last file, so that the next file brings back its name.
+    pub fn awaits_return(&self) -> bool {
+        self.is_gone && self.implied_name.is_some()
+    }
+
+    /// Handles a request in this directory that has not found it. Returns [`InodeState::awaits_return`].
+    pub fn handle_missing(&mut self, asked: Instant) -> bool {
+        if self.implied_name.is_some() {
+            self.handle_found(None, asked);
+        }
+        self.awaits_return()
+    }
+
+    /// Returns the mode that stat(2) shows, with the pending changes.
+    pub fn shown_mode(&self) -> Option<FileMode> {
+        let attributes = self.shown_attributes();
+        if self.pending.attributes.mode.is_some() { attributes.mode } else { posix_mode(&attributes, &self.extended) }
     }
 
     /// Takes over other extents of the known revision.
@@ -357,6 +403,7 @@ impl InodeState {
     pub fn handle_unlinked(&mut self, now: Instant) {
         self.life.handle_unlinked();
         self.removals += u64::from(self.is_directory());
+        self.implied_name = None;
         self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
         self.expire(now);
     }

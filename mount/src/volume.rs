@@ -7,6 +7,7 @@ mod attribute;
 mod commit;
 mod copy;
 mod draft;
+mod export;
 mod freshness;
 mod handle;
 mod hole;
@@ -37,6 +38,7 @@ use crate::limit::{
 };
 use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
+use crate::position::RecentPositions;
 use crate::state::{InodeState, Naming, RoomLedger};
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
@@ -49,7 +51,6 @@ use futures_util::future::join_all;
 use handle::HandleTable;
 use merge::MergeQueue;
 use parking_lot::Mutex;
-use rustix::io::Errno;
 use session::Claims;
 use space::KnownSpace;
 use std::ops::Range;
@@ -71,9 +72,12 @@ pub struct Volume {
     pub directories: HandleTable<tokio::sync::Mutex<OpenDirectory>>,
     /// The user of this process, who owns what has no owner.
     pub owner: FileOwner,
+    /// The owner that the files of this user have in the cluster. It differs from `owner` only in a personal mount.
+    pub stored_owner: FileOwner,
     pub operations: Mutex<OperationTable>,
     claims: Claims,
     pub walks: Mutex<WalkTable>,
+    positions: Mutex<RecentPositions>,
     locations: Mutex<RecentLocations>,
     live: Arc<LiveInodes>,
     /// The ids for the next new files, and the history of the metadata in which they were reserved.
@@ -122,6 +126,11 @@ impl Volume {
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
         (root.rights, root.is_sealed) = (rights, is_sealed);
+        let owner = FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() };
+        let stored_owner = match settings.is_personal {
+            true => client.users().who_am_i().await?.user.settings.owner,
+            false => None,
+        };
         let (live, mut inodes) = (LiveInodes::new(root.id), InodeCache::new(settings.inode_cache_bytes));
         inodes.remember(&live.create(root), 1);
         Ok(Arc::new(Volume {
@@ -134,9 +143,11 @@ impl Volume {
             inodes: Mutex::new(inodes),
             files: HandleTable::new(),
             directories: HandleTable::new(),
-            owner: FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() },
+            owner,
+            stored_owner: stored_owner.unwrap_or(owner),
             operations: Mutex::default(),
             walks: Mutex::default(),
+            positions: Mutex::default(),
             locations: Mutex::default(),
             live,
             merges: Mutex::default(),
@@ -166,7 +177,7 @@ impl Volume {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    pub fn receive(&self, bytes: &[u8]) -> Result<WrittenBytes, Errno> {
+    pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
         WrittenBytes::receive(bytes, &self.memory.writing, &self.settings.temporary_directory)
     }
 

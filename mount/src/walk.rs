@@ -1,8 +1,9 @@
 //! Decides which lookups a listing may answer, and which lookups the kernel must repeat.
 //!
 //! The kernel caches no names of files, so each use of one costs a request. That is too slow for a thread that *walks* through a
-//! directory: it has the directory open, like `ls -l` and `du`, or it removes one file after the other. Its first lookup of each
-//! listed name gets a *guess*: the inode from the listing. Only stat(2) relies on a guess. Removals and renames name the inode that
+//! directory: it has the directory open, like `ls -l` and `du`, or it removes one file after the other. Its first two lookups of each
+//! listed name get a *guess*: the inode from the listing. Only stat(2) and reads of extended attributes rely on a guess.
+//! Removals and renames name the inode that
 //! they expect, and all other requests check the name first.
 
 use crate::limit::{CACHE_TIME, REMOVALS_PER_LISTING, THREADS_MAX};
@@ -78,6 +79,11 @@ impl WalkTable {
 
     pub fn handle_guess(&mut self, thread: u32, name: EntryName, inode: InodeId, now: Instant) {
         self.walker(thread, now).guess = Some((name, inode));
+    }
+
+    /// Returns true if the last guess of a thread was for this name, and no request has checked it.
+    pub fn has_guess(&self, thread: u32, name: &EntryName) -> bool {
+        self.0.get(&thread).and_then(|walker| walker.guess.as_ref()).is_some_and(|(guessed, _)| guessed == name)
     }
 
     /// Returns the name to check before a request uses this inode.

@@ -13,7 +13,7 @@ pub struct WrittenBytes(Place);
 
 enum Place {
     Memory { bytes: Vec<u8>, _permit: Option<OwnedSemaphorePermit> },
-    Parked { file: File, length: usize },
+    Parked { file: io::Result<File>, length: usize },
 }
 
 impl From<Vec<u8>> for WrittenBytes {
@@ -24,13 +24,13 @@ impl From<Vec<u8>> for WrittenBytes {
 
 impl WrittenBytes {
     /// Copies bytes into `memory`. If waiting writes have used that up, copies them to a temporary file in `directory`.
-    pub(crate) fn receive(bytes: &[u8], memory: &Arc<Semaphore>, directory: &Path) -> Result<WrittenBytes, Errno> {
+    /// [`WrittenBytes::load`] reports if that has failed.
+    pub(crate) fn receive(bytes: &[u8], memory: &Arc<Semaphore>, directory: &Path) -> WrittenBytes {
         if let Ok(permit) = Arc::clone(memory).try_acquire_many_owned(bytes.len() as u32) {
-            return Ok(WrittenBytes(Place::Memory { bytes: bytes.to_vec(), _permit: Some(permit) }));
+            return WrittenBytes(Place::Memory { bytes: bytes.to_vec(), _permit: Some(permit) });
         }
-        let mut file = tempfile::tempfile_in(directory).map_err(temporary_file_errno)?;
-        file.write_all(bytes).map_err(temporary_file_errno)?;
-        Ok(WrittenBytes(Place::Parked { file, length: bytes.len() }))
+        let file = tempfile::tempfile_in(directory).and_then(|mut file| file.write_all(bytes).map(|()| file));
+        WrittenBytes(Place::Parked { file, length: bytes.len() })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -50,7 +50,7 @@ impl WrittenBytes {
             Place::Memory { bytes, .. } => Ok(bytes),
             Place::Parked { file, length } => {
                 let mut bytes = vec![0; length];
-                file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+                file?.read_exact_at(&mut bytes, 0).map(|()| bytes)
             }
         }
     }
@@ -58,6 +58,6 @@ impl WrittenBytes {
 
 /// Logs the failure of a temporary file, and returns the error number for a program.
 pub(crate) fn temporary_file_errno(error: io::Error) -> Errno {
-    tracing::warn!(%error, "cannot use a temporary file");
+    tracing::warn!(%error, "cannot use a temporary file; make room, or mount with another --temp-dir");
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

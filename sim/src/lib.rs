@@ -27,6 +27,7 @@ pub mod key_value;
 mod life;
 mod linearizability;
 mod machines;
+mod matrix;
 mod mount;
 mod network;
 mod objects;

@@ -14,12 +14,15 @@ mod certificates;
 mod commands;
 mod copying;
 mod costs;
+mod doors;
 mod faults;
 mod identity;
 mod locks;
+mod matrix;
 mod model;
 mod names;
 mod ordering;
+mod people;
 mod programs;
 mod quotas;
 mod random_writes;
@@ -75,6 +78,12 @@ pub fn is_skipped(programs: &[&str]) -> bool {
     true
 }
 
+/// Returns true, and says so, unless the tests run as root.
+fn lacks_root() -> bool {
+    let lacks = !rustix::process::geteuid().is_root();
+    lacks.then(|| crate::cluster::skip("this needs root")).is_some()
+}
+
 fn is_mounted(path: &Path) -> bool {
     fs::read_to_string("/proc/self/mounts")
         .unwrap()
@@ -118,6 +127,8 @@ impl Mounted {
         if !prefix.is_empty() {
             command.args(["--prefix", &prefix]);
         }
+        // Otherwise it would depend on who runs the tests.
+        command.args((!options.contains(&"--personal")).then_some("--shared"));
         command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
         let mut mounted = Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
         wait_until("the cluster is mounted", || {

@@ -10,6 +10,7 @@ mod grants;
 mod guard;
 mod keepers;
 mod late;
+mod lenient;
 mod listing;
 mod multipart;
 mod objects;
@@ -18,6 +19,7 @@ mod response;
 mod server;
 mod signature;
 mod uploads;
+mod users;
 mod versions;
 
 pub use request::Request;
@@ -69,7 +71,7 @@ impl S3 {
     /// Adds a user who may own ten buckets, and returns a sender with a key of that user.
     pub fn new_user(&self, name: &str) -> S3 {
         let (scratch, cluster) = (self.cluster.scratch(), &self.cluster);
-        let mut add = cluster.command(&["users", "add", name, "--buckets", "10"]);
+        let mut add = cluster.command(&["users", "add", name, "--buckets", "10", "--object-lock", "36525d"]);
         add.current_dir(scratch.path());
         crate::cluster::CommandResult::run(add).succeeds();
         S3 { key: key_in(&cluster.json(&["s3", "key", "create", "--user", name])), ..self.clone() }

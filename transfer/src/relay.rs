@@ -7,6 +7,7 @@ use crate::contents::{StoredFile, StoredSource, read_error};
 use dfs_client::failure::{Failure, of_upload};
 use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, Tree, UploadRequest};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::is_acl;
 use dfs_core::wire::metadata::{
     AttributeChange, BucketName, BucketRefusal, Digests, EtagPattern, ExtendedAttributes, ExtendedChange, FileTarget,
     FileType, NewObject, ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
@@ -134,7 +135,11 @@ pub async fn set_extended(
     // Removals come first, because the total size has a limit.
     for (name, value) in surplus.chain(differing.map(|(name, value)| (name, Some(value.clone())))) {
         let change = ExtendedChange { name: name.clone(), value };
-        tree.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await?;
+        match tree.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await {
+            // The mode gives nobody more than the list would.
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
+            changed => _ = changed?,
+        }
     }
     Ok(())
 }

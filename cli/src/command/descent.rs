@@ -1,34 +1,21 @@
 //! What `certs revoke`, `users remove` and `nodes remove --host` do with the credentials that descend from what they end.
 
+use crate::command::moment::{Moment, parse_moment};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::moment::{parse_span, utc};
-use dfs_client::report::parse_utc;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::utc;
 use dfs_client::{Client, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
-use std::time::Duration;
-
-/// A time that an operator gives.
-#[derive(Clone, Copy, Debug)]
-enum Moment {
-    At(WallTime),
-    Ago(Duration),
-}
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DescentArgs {
     /// Also end all that descends from it and was made since then: a time in UTC such as "2026-11-22 08:30", or an age such as 12h
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     made_since: Option<Moment>,
-}
-
-fn parse_moment(text: &str) -> Result<Moment, &'static str> {
-    let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
-    moment.ok_or("give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h")
 }
 
 impl DescentArgs {
@@ -43,17 +30,7 @@ impl DescentArgs {
             Some(moment) => {
                 // The leader has recorded the times by its own clock.
                 let now = client.joining().probe(Vec::new()).await?.time;
-                Some(match moment {
-                    Moment::Ago(age) => WallTime(now.0.saturating_sub(whole_milliseconds(age))),
-                    Moment::At(time) if time <= now => time,
-                    Moment::At(time) => {
-                        return Err(Failure::new(
-                            FailureKind::Usage,
-                            format_args!("{} UTC is in the future", utc(time)),
-                        )
-                        .hint(format_args!("give --made-since in UTC; it is {} there", utc(now))));
-                    }
-                })
+                Some(WallTime(now.0.saturating_sub(whole_milliseconds(moment.age(now, "--made-since")?))))
             }
         };
         Ok(client.admin().prepare_descent(ancestor, since).await?)

@@ -19,7 +19,9 @@ impl BaseDirectory {
     /// # Errors
     /// There is no home directory.
     pub fn path(self) -> Result<PathBuf, Failure> {
-        self.path_in(|name| std::env::var_os(name))
+        // Programs that run at boot, such as mount(8), have no `HOME`.
+        let home = |name: &str| std::env::home_dir().filter(|_| name == "HOME").map(OsString::from);
+        self.path_in(|name| std::env::var_os(name).or_else(|| home(name)))
     }
 
     fn path_in(self, variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, Failure> {

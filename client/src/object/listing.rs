@@ -60,7 +60,7 @@ impl Objects<'_> {
         request: impl Fn(KeySelection, Option<I>) -> R,
         position: impl Fn(&T) -> (String, I),
     ) -> Result<KeyPage<T>, ClientError> {
-        let (limit, mut items) = (LIST_PAGE_MAX.min(keys.limit as usize), Vec::new());
+        let (limit, mut items, mut hidden) = (LIST_PAGE_MAX.min(keys.limit as usize), Vec::new(), None);
         loop {
             keys.limit = (limit - items.len()).max(1) as u32;
             let page = self.0.leader.ask(&request(keys.clone(), after), Subject::Cluster).await?;
@@ -71,10 +71,11 @@ impl Objects<'_> {
                 (None, None) => None,
             };
             items.extend(page.items);
+            hidden = hidden.or(page.hidden.0);
             if !page.more || items.len() >= limit {
                 let more = page.more || items.len() > limit;
                 items.truncate(limit);
-                return Ok(KeyPage { owner: page.owner, items, more, passed: None });
+                return Ok(KeyPage { owner: page.owner, items, more, passed: None, hidden: hidden.into() });
             }
             (keys.after, after) = next.ok_or(ClientError::InvalidReply("a page of keys makes no progress"))?;
         }

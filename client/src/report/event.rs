@@ -77,8 +77,9 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::KeySecretExported { .. }
         | Decision::KeySecretImported { .. }
         | Decision::BucketLimitSet { .. }
+        | Decision::UserChanged { .. }
         | Decision::RevocationsReturned { .. } => "access",
-        Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } => "bucket",
+        Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } | Decision::BucketOwnerSet { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
         Decision::Purged { .. } => "purge",
         Decision::RedundancySet { .. } | Decision::KeeperGivenUp { .. } => "redundancy",
@@ -180,6 +181,10 @@ fn sentence(decision: &Decision) -> String {
         Decision::KeySecretImported { by } => format!("{by} has imported the secret of all access keys"),
         Decision::BucketCreated { by, place, owner } => format!("{by} has created the bucket {place} for {owner}"),
         Decision::BucketRemoved { by, place } => format!("{by} has removed the bucket {place}"),
+        Decision::BucketOwnerSet { by, place, owner } => format!("{by} has given the bucket {place} to {owner}"),
+        Decision::UserChanged { by, user, settings } => {
+            format!("{by} has changed {user}: {}", super::UserSettingsReport::from(*settings).phrase())
+        }
         Decision::BucketLimitSet { by, user, buckets } => {
             format!("{by} has allowed {user} to own {}", count((*buckets).into(), "bucket", "buckets"))
         }

@@ -3,6 +3,7 @@
 use super::timestamp::rfc3339;
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::name::{FileName, NameBytes};
+use dfs_core::wire::metadata::posix_mode;
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -56,7 +57,7 @@ impl From<&FileInfo> for FileReport {
             replication: file.replication,
             modified: rfc3339(file.attributes.modified),
             changed: rfc3339(file.changed),
-            mode: file.attributes.mode.map(|mode| mode.to_string()),
+            mode: posix_mode(&file.attributes, &file.extended).map(|mode| mode.to_string()),
             extents: file.extents,
         }
     }

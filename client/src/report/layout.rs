@@ -7,6 +7,7 @@ use crate::report::rfc3339;
 use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::unit::{ByteCount, ChunkSize};
+use dfs_core::wire::metadata::posix_mode;
 use dfs_core::wire::metadata::{DirectoryInfo, Extent, FileInfo, GroupLocations};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -47,7 +48,7 @@ pub fn directory_report(path: &RemotePath, info: &DirectoryInfo, replication: u8
         replication,
         modified: rfc3339(info.attributes.modified),
         changed: rfc3339(info.changed),
-        mode: info.attributes.mode.map(|mode| mode.to_string()),
+        mode: posix_mode(&info.attributes, &info.extended).map(|mode| mode.to_string()),
     }
 }
 

@@ -38,9 +38,13 @@ pub struct QuotaReport {
     pub directory: String,
     /// The id of its inode.
     pub id: u64,
-    /// The limit for stored bytes, without replicas.
+    /// Present for the quota of a user. The limits and the sums then are those of the home and all buckets of this user.
+    pub user: Option<String>,
+    /// The limit for the data of files, without replicas.
     pub limit_bytes: Option<u64>,
-    /// The stored bytes of its files, including older versions, parts, and deleted files that mounts hold.
+    /// The bytes that edited files keep stored without using them. They may reach twice the limit.
+    pub unused_bytes: u64,
+    /// The data of its files, including older versions, parts, and deleted files that mounts hold.
     pub used_bytes: u64,
     /// The bytes that unfinished uploads have reserved.
     pub reserved_bytes: u64,
@@ -83,6 +87,8 @@ impl From<&QuotaInfo> for QuotaReport {
         QuotaReport {
             directory: format!("{}/", info.directory),
             id: info.inode.0,
+            user: info.user.0.clone(),
+            unused_bytes: *info.unused_bytes,
             limit_bytes: info.quota.bytes,
             used_bytes: info.used.bytes,
             reserved_bytes: info.reserved.bytes,

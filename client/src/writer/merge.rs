@@ -66,11 +66,7 @@ impl FileMerge {
 pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: FileSpan) -> Merging<'a> {
     let client = writer.client;
     let merge = async move {
-        let target = match &commit.target {
-            CommitTarget::Path(path, _) => FileTarget::Path(path.clone()),
-            CommitTarget::Inode(inode) => FileTarget::Inode(*inode),
-            CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => return Ok(None),
-        };
+        let Some(target) = edited(&commit.target) else { return Ok(None) };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
         if !removes(commit, span) {
             let mut merger = Merger { client, file, is_background: false, is_written: false };
@@ -89,6 +85,26 @@ pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: Fi
         Ok(None)
     };
     Box::pin(async move { unless_gone(merge.await).map(Option::flatten) })
+}
+
+/// Frees the bytes that a file keeps stored without using them, if they are many.
+pub(super) fn free_unused<'a>(client: &'a Arc<ClientContext>, target: &'a CommitTarget) -> Merging<'a> {
+    let merge = async move {
+        let Some(target) = edited(target) else { return Ok(None) };
+        let file = Tree::new(Arc::clone(client)).stat(target).await?;
+        let mut merger = Merger { client, file, is_background: false, is_written: false };
+        merger.rewrite_if_wasteful().await.map(|()| Some(merger.file))
+    };
+    Box::pin(async move { unless_gone(merge.await).map(Option::flatten) })
+}
+
+/// Returns the existing file that a commit can edit.
+fn edited(target: &CommitTarget) -> Option<FileTarget> {
+    match target {
+        CommitTarget::Path(path, _) => Some(FileTarget::Path(path.clone())),
+        CommitTarget::Inode(inode) => Some(FileTarget::Inode(*inode)),
+        CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => None,
+    }
 }
 
 /// Returns true if a commit cuts off all bytes of `span`, or makes them a hole.

@@ -264,7 +264,15 @@ impl Namespace {
         let Some(inode) = self.names.remove(name) else { return };
         self.count_link(name, inode, key.time, -1);
         let (entry, operation, number) = (self.entry(inode, name), key.operation, self.draw());
-        self.trash.push(DeletedFile { entry, operation, number, reason, removed_ms: 0, left_ms: 1 });
+        self.trash.push(DeletedFile {
+            written_ms: Default::default(),
+            entry,
+            operation,
+            number,
+            reason,
+            removed_ms: 0,
+            left_ms: 1,
+        });
     }
 
     /// Updates a file and its directory after a name was added or removed.

@@ -10,7 +10,7 @@
 use super::FormatLevel;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
-use std::ops::{Deref, DerefMut};
+use std::ops::{Add, Deref, DerefMut, Sub};
 
 /// A field that exists from the format level `LEVEL` on. Below that level it takes no bytes, and is read as the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,6 +109,22 @@ impl<const LEVEL: u16, T> Deref for Added<LEVEL, T> {
 impl<const LEVEL: u16, T> DerefMut for Added<LEVEL, T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.0
+    }
+}
+
+impl<const LEVEL: u16, T: Add<Output = T>> Add for Added<LEVEL, T> {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Added(self.0 + other.0)
+    }
+}
+
+impl<const LEVEL: u16, T: Sub<Output = T>> Sub for Added<LEVEL, T> {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Added(self.0 - other.0)
     }
 }
 

@@ -23,6 +23,16 @@ pub enum Behaviour {
     KeyAdmission,
     /// The revocation list also has access keys, withdrawn rights, and the lost keys of metadata nodes.
     AllCredentialsRevoked,
+    /// One set of rules gives files their owners, modes, access control lists and metadata. Extended attributes can be larger, and
+    /// an inode records when it got its name.
+    CommonFacts,
+    /// A version that loses its name in a bucket is listed in the trash, and a link removes the delete markers above it.
+    RestoresVersions,
+    /// Quotas limit the data of files, and bound the unused parts of their blobs separately. Parts get credit for the object that
+    /// they replace. The trash counts stored bytes.
+    ChargesData,
+    /// Users have settings, and need a permission to enable object lock. A bucket works without its owner.
+    UserSettings,
 }
 
 impl Behaviour {
@@ -32,7 +42,8 @@ impl Behaviour {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
-            Behaviour::ReservedNames => FormatLevel::SECOND,
+            Behaviour::ReservedNames | Behaviour::UserSettings => FormatLevel::SECOND,
+            Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => FormatLevel::SECOND,
             Behaviour::CredentialOrigins | Behaviour::KeyAdmission | Behaviour::AllCredentialsRevoked => {
                 FormatLevel::SECOND
             }

@@ -96,6 +96,8 @@ impl Refusal {
             | Refusal::Revoked
             | Refusal::OwnAccess
             | Refusal::OwnKeyOnHost
+            | Refusal::UserDisabled { .. }
+            | Refusal::TooYoungToPurge { .. }
             | Refusal::KeyRevoked { .. }
             | Refusal::UnknownNode
             | Refusal::NodeRemoved
@@ -156,6 +158,7 @@ impl BucketRefusal {
             | BucketRefusal::AccessKeyExists
             | BucketRefusal::TooManyAccessKeys
             | BucketRefusal::Denied
+            | BucketRefusal::LockNotAllowed { .. }
             | BucketRefusal::Conflict(_) => Request,
         }
     }

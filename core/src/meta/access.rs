@@ -70,13 +70,16 @@ impl<'v> Access<'v> {
     /// Reads the groups of a caller.
     ///
     /// # Errors
-    /// [`Refusal::Revoked`] if the user was removed, [`BucketRefusal::NoSuchAccessKey`].
+    /// [`Refusal::Revoked`] if the user was removed, [`Refusal::UserDisabled`], [`BucketRefusal::NoSuchAccessKey`].
     pub fn of(view: &'v dyn StateReader, caller: &Caller) -> Result<Access<'v>, MetadataError> {
         let user = user_of(view, caller)?;
         if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))? {
             return Err(Refusal::Revoked.into());
         }
         let requester = Requester::read(view, &user, caller.is_privileged())?;
+        if requester.is_disabled {
+            return Err(Refusal::UserDisabled { user }.into());
+        }
         Ok(Access { view, requester: requester.signed(matches!(caller, Caller::Signed { .. })) })
     }
 

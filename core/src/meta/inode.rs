@@ -1,11 +1,13 @@
 //! Files and directories by their ids: versions, extents and the trash. Nothing here follows a path.
 
+pub mod account;
 pub mod bucket;
 pub mod content;
 pub mod description;
 pub mod extent;
 pub mod extent_editor;
 pub mod extent_removal;
+pub mod facts;
 pub mod grants;
 pub mod hold;
 pub mod inodes;

@@ -1,8 +1,6 @@
 //! The attributes of files and directories, and their changes.
 
 use super::FileTarget;
-use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
-use crate::refusal::Refusal;
 use crate::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,9 +15,10 @@ pub struct FileAttributes {
     pub modified: FileTime,
     /// The access time, if a client has set it. Reads do not change it.
     pub accessed: Option<FileTime>,
-    /// The permissions. Absent if there was no source file.
+    /// The permissions. Absent if neither a source nor the directory had any. With an access control list, see
+    /// [`posix_mode`](super::posix_mode).
     pub mode: Option<FileMode>,
-    /// The owner. Absent unless a mount has set it.
+    /// The owner. Absent if neither the request, its user nor the directory had one.
     pub owner: Option<FileOwner>,
 }
 
@@ -163,17 +162,12 @@ impl ExtendedAttributes {
         self.0.iter().map(|(name, value)| name.len() + value.len() + 4).sum()
     }
 
-    /// Returns the attributes after a change.
-    ///
-    /// # Errors
-    /// [`Refusal::TooLarge`] if they would exceed [`EXTENDED_ATTRIBUTES_BYTES_MAX`].
-    pub fn changed(mut self, change: Option<&ExtendedChange>) -> Result<ExtendedAttributes, Refusal> {
-        match change {
-            Some(ExtendedChange { name, value: Some(value) }) => self.0.insert(name.clone(), value.clone()),
-            Some(ExtendedChange { name, value: None }) => self.0.remove(name),
-            None => None,
+    /// Sets or removes one attribute, and nothing else. See [`ExtendedChange::apply`].
+    pub(crate) fn change(&mut self, ExtendedChange { name, value }: &ExtendedChange) {
+        match value {
+            Some(value) => self.0.insert(name.clone(), value.clone()),
+            None => self.0.remove(name),
         };
-        if self.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX { Ok(self) } else { Err(Refusal::TooLarge) }
     }
 }
 

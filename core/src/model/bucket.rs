@@ -386,4 +386,13 @@ pub enum BucketRefusal {
         "this name is reserved, because others have used it or will; choose another, or ask an admin to create the bucket"
     )]
     NameReserved,
+    /// The user may not enable object lock, or the bucket allows no retention of this length.
+    #[error("{}; an admin can change that with `dfs-cli users set --object-lock`", match days {
+        0 => "object lock needs a permission that the user lacks".to_owned(),
+        days => format!("a retention in this bucket can last {days} days at most"),
+    })]
+    LockNotAllowed {
+        /// The longest retention that is allowed.
+        days: u32,
+    },
 }

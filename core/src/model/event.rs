@@ -354,6 +354,24 @@ pub enum Decision {
         /// The storage node.
         node: NodeId,
     },
+    /// An administrator has changed the settings of a user.
+    UserChanged {
+        /// The name of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// Its settings now.
+        settings: super::UserSettings,
+    },
+    /// An administrator has given a bucket to another user.
+    BucketOwnerSet {
+        /// The name of the administrator.
+        by: String,
+        /// The directory of the bucket.
+        place: EventPlace,
+        /// The new owner.
+        owner: String,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -375,6 +393,7 @@ impl Decision {
             | Decision::QuotaChanged { change: ChangedQuota { place, .. }, .. }
             | Decision::BucketCreated { place, .. }
             | Decision::BucketRemoved { place, .. }
+            | Decision::BucketOwnerSet { place, .. }
             | Decision::Purged { place, .. }
             | Decision::KeeperGivenUp { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
@@ -414,6 +433,8 @@ impl Decision {
             Decision::Purged { .. }
             | Decision::KeeperGivenUp { .. }
             | Decision::KeyAdmitted { .. }
+            | Decision::UserChanged { .. }
+            | Decision::BucketOwnerSet { .. }
             | Decision::RevocationListSkipped { .. } => FormatLevel::SECOND,
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
@@ -506,6 +527,8 @@ impl Decision {
             | Decision::BucketLimitSet { .. }
             | Decision::Purged { .. }
             | Decision::KeeperGivenUp { .. }
+            | Decision::UserChanged { .. }
+            | Decision::BucketOwnerSet { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

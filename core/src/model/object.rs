@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+/// Begins the names of all extended attributes that S3 sets.
+pub const S3_ATTRIBUTES: &str = "user.s3.";
 /// Begins the name of the extended attribute of each tag.
 pub const TAG_ATTRIBUTE: &str = "user.s3.tag.";
 /// Begins the name of the extended attribute of each `x-amz-meta-` header.
@@ -22,6 +24,34 @@ pub const HEADER_ATTRIBUTE: &str = "user.s3.header.";
 #[must_use]
 pub fn describes_bytes(attribute: &str) -> bool {
     attribute.starts_with(HEADER_ATTRIBUTE) || attribute.starts_with(METADATA_ATTRIBUTE)
+}
+
+/// Returns true if an extended attribute is a header or user metadata that is wrong once the file has other bytes.
+///
+/// Programs choose the names of metadata freely. These are the words that they use for digests, sizes, times and encryption: rclone
+/// has `mtime` and `md5chksum`, s3cmd has `s3cmd-attrs`, and the encryption clients of Amazon have `x-amz-iv`.
+#[must_use]
+pub fn depends_on_bytes(attribute: &str) -> bool {
+    const WORDS: [&str; 12] = [
+        "attrs",
+        "checksum",
+        "ctime",
+        "digest",
+        "etag",
+        "hash",
+        "length",
+        "modified",
+        "modifiedtime",
+        "mtime",
+        "sha",
+        "size",
+    ];
+    const BEGINNINGS: [&str; 7] = ["blake", "crc", "md5", "sha1", "sha2", "sha3", "sha5"];
+    let is_known = |word: &str| WORDS.contains(&word) || BEGINNINGS.iter().any(|start| word.starts_with(start));
+    match attribute.strip_prefix(METADATA_ATTRIBUTE) {
+        Some(name) => name.starts_with("x-amz-") || name.split(['-', '_', '.']).any(is_known),
+        None => attribute.strip_prefix(HEADER_ATTRIBUTE) == Some("content-encoding"),
+    }
 }
 
 /// Names an object. Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is no bucket.
@@ -265,7 +295,7 @@ pub struct ObjectProperties {
     pub lock: ObjectLock,
 }
 
-/// The target of a commit that creates an object. It has the owner of the bucket's directory, and mode 0644.
+/// The target of a commit that creates an object. It gets its owner and its mode like any file without a source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewObject {
     /// Its key, which must not name a directory.

@@ -10,7 +10,7 @@ use std::fmt;
 /// The limits of a directory. Without any, it has no quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
-    /// The limit for the stored bytes of all files below the directory, before redundancy.
+    /// The limit for the data of all files below the directory, in bytes and before redundancy.
     pub bytes: Option<u64>,
     /// The limit for the number of files and directories below it.
     pub files: Option<u64>,
@@ -46,7 +46,7 @@ pub struct ChangedQuota {
 }
 
 /// A change of the limits of a quota.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
     /// Changes [`Quota::bytes`].
     pub bytes: LimitChange,
@@ -55,9 +55,10 @@ pub struct QuotaChange {
 }
 
 /// A change of one limit of a quota.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LimitChange {
     /// The limit stays as it is.
+    #[default]
     Keep,
     /// This is the new limit. `None` lifts it.
     Set(Option<u64>),

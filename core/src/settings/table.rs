@@ -43,6 +43,8 @@ pub enum SettingKey {
     SessionLeaseMs,
     /// See [`ClusterSettings::host_repair_delay_ms`].
     HostRepairDelayMs,
+    /// See [`ClusterSettings::purge_after_ms`].
+    PurgeAfterMs,
     /// See [`ClusterSettings::trial_note_max`]. It stays the last one.
     TrialNoteMax,
 }
@@ -248,6 +250,16 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         level: FormatLevel::SECOND,
     },
     ClusterSetting {
+        key: SettingKey::PurgeAfterMs,
+        name: "purge_after_ms",
+        unit: SettingUnit::Milliseconds,
+        min: 0,
+        max: 365 * 24 * HOUR_MS,
+        relation: None,
+        about: "time for which only administrators can purge a deleted file; `init` sets a day",
+        level: FormatLevel::SECOND,
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -327,6 +339,7 @@ impl ClusterSettings {
             SettingKey::WriteDomainsMax => self.write_domains_max,
             SettingKey::SessionLeaseMs => self.session_lease_ms,
             SettingKey::HostRepairDelayMs => self.host_repair_delay_ms,
+            SettingKey::PurgeAfterMs => self.purge_after_ms,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -353,6 +366,7 @@ impl ClusterSettings {
             SettingKey::WriteDomainsMax => self.write_domains_max = value,
             SettingKey::SessionLeaseMs => self.session_lease_ms = value,
             SettingKey::HostRepairDelayMs => self.host_repair_delay_ms = value,
+            SettingKey::PurgeAfterMs => self.purge_after_ms = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

@@ -46,8 +46,8 @@ pub use usage::*;
 
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
 pub use crate::model::{access::*, access_key::*, bucket::*, credential::*, joining::*, keeper::*, object::*};
-pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
-pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*};
+pub use crate::model::{acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
+pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
 pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

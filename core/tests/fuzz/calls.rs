@@ -16,7 +16,7 @@ calls! {
     ShowGrants, CheckWrites,
     ServeAwaited,
     ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,
-    Once<ImportKeySecret>, Once<SetBucketLimit>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
+    Once<ImportKeySecret>, Once<SetBucketLimit>, Once<SetUpUser>, Once<ChangeUser>, Once<SetBucketOwner>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
     FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,
     Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
     ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,

@@ -96,6 +96,8 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let entries = vec![ListEntry::File(file.clone()), ListEntry::Directory(directory_info(name, 1))];
     let deleted = |entry: &ListEntry| {
         [RemovalReason::Deleted, RemovalReason::Overwritten].map(|reason| DeletedFile {
+            written_ms: Default::default(),
+
             entry: entry.clone(),
             operation: OperationId(1),
             number: 1,
@@ -122,7 +124,16 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     };
     let (used, none) = (QuotaAmount { bytes: 95, files: 1 }, QuotaAmount::default());
     let quota = Quota { bytes: Some(100), files: Some(9) };
-    let full = QuotaInfo { inode: usage(0).inode, directory: name.into(), quota, used, reserved: none, trash: none };
+    let full = QuotaInfo {
+        unused_bytes: Default::default(),
+        user: Default::default(),
+        inode: usage(0).inode,
+        directory: name.into(),
+        quota,
+        used,
+        reserved: none,
+        trash: none,
+    };
     let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
     let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![full], is_partial: true };
     let looked_up = [

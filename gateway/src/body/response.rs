@@ -5,25 +5,32 @@ use crate::limit::PIECE_BYTES;
 use crate::memory::TransferPermit;
 use bytes::Bytes;
 use dfs_client::FileReader;
+use dfs_transport::world::OwnedTask;
 use futures_util::Stream;
 use s3s::dto::StreamingBlob;
 use s3s::stream::{ByteStream, RemainingLength};
-use s3s::{S3Result, StdError};
+use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 /// Returns the bytes of `reader` as a body. It waits for the first piece, so an unreadable object gets an S3 error.
 ///
 /// If a later read fails, the body fails, and the server breaks the connection before the stated length is reached.
-pub(crate) async fn response_body(mut reader: FileReader, permit: TransferPermit) -> S3Result<StreamingBlob> {
+pub(crate) async fn response_body(
+    mut reader: FileReader,
+    permit: TransferPermit,
+    revoked: Option<OwnedTask<S3Error>>,
+) -> S3Result<StreamingBlob> {
     let first = reader.next_up_to(PIECE_BYTES).await.map_err(error::of_client)?;
-    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit }))
+    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit, revoked }))
 }
 
 struct ObjectBytes {
     first: Option<Bytes>,
     reader: FileReader,
     permit: TransferPermit,
+    /// Ends when the key of the request is revoked.
+    revoked: Option<OwnedTask<S3Error>>,
 }
 
 /// Keeps the memory of a transfer reserved while a piece waits for a slow client.
@@ -42,6 +49,10 @@ impl Stream for ObjectBytes {
     type Item = Result<Bytes, StdError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(Poll::Ready(ended)) = self.revoked.as_mut().map(|task| Pin::new(task).poll(cx)) {
+            self.revoked = None;
+            return Poll::Ready(Some(Err(ended.unwrap_or_else(|_| S3ErrorCode::ServiceUnavailable.into()).into())));
+        }
         let next = match self.first.take() {
             Some(first) => Ok(Some(first)),
             None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),

@@ -3,16 +3,16 @@
 //! s3s hides the errors of a body behind its own. So the first one is kept here, and becomes the response.
 
 use super::chunk::ChunkFilter;
+use super::form::FormFile;
 use super::{Form, Framing};
 use crate::api::{Element, XmlDocument};
 use crate::body::{ExpectedDigests, incomplete};
 use crate::context::Context;
-use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, STALL};
+use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, STALL};
 use crate::memory::TransferPermit;
-use crate::pool::PoolPermit;
 use bytes::Bytes;
 use dfs_transport::lock::Mutex;
-use futures_util::stream::{BoxStream, StreamExt, iter, try_unfold};
+use futures_util::stream::{BoxStream, StreamExt, try_unfold};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use s3s::{S3Error, S3Request, S3Result, s3_error};
@@ -27,8 +27,6 @@ use tokio::time::timeout;
 
 /// A parsed document needs up to this many times its size.
 const DOCUMENT_GROWTH: u64 = 6;
-/// s3s fails if a piece of 64 KiB follows one that ends like the start of a form's boundary.
-const FORM_PIECE_BYTES: usize = 32 * 1024;
 
 /// The body of one request.
 pub(crate) struct RequestInput {
@@ -49,15 +47,13 @@ struct InputState {
     document: Option<XmlDocument>,
     /// The memory of a document, for as long as the request runs.
     permit: Option<TransferPermit>,
-    /// The same for a form.
-    form_permit: Option<PoolPermit>,
 }
 
 /// What an operation does with the body of its request.
 pub(crate) enum BodyUse {
     /// It stores the bytes while they arrive.
     Object,
-    /// They are the rest of a form, which s3s collects in memory.
+    /// They are the rest of a form, whose file it stores while it arrives.
     Form,
     /// It parses them in memory, if it reads them at all. If they are XML, this is their root.
     Document(S3Result<ExpectedDigests>, Option<&'static Element>),
@@ -104,26 +100,35 @@ impl RequestInput {
         self.state.lock().fault.take()
     }
 
-    /// Returns a body for s3s. It takes the bytes only when s3s asks for the first ones, or for more than the beginning of a form.
-    pub(crate) fn body(self: &Arc<Self>, framing: Framing, form: Option<&Form>) -> s3s::Body {
-        let pieces = try_unfold((Arc::clone(self), None), move |(input, flow): (_, Option<BodyFlow>)| async move {
-            let next = async {
-                let mut flow = match flow {
-                    Some(flow) => flow,
-                    None => input.begin(framing).await?,
+    /// Returns a body for s3s. It takes the bytes only when s3s asks for the first ones.
+    pub(crate) fn body(self: &Arc<Self>, framing: Framing) -> s3s::Body {
+        self.flow(framing, None, self.length.map(SizeHint::with_exact).unwrap_or_default())
+    }
+
+    /// Returns the file of a form whose beginning was read.
+    pub(super) fn form_file(self: &Arc<Self>, form: Form, size: SizeHint) -> s3s::Body {
+        self.flow(Framing::Form, Some(form), size)
+    }
+
+    fn flow(self: &Arc<Self>, framing: Framing, form: Option<Form>, size: SizeHint) -> s3s::Body {
+        let pieces =
+            try_unfold((Arc::clone(self), Err(form)), move |(input, flow): (_, Result<BodyFlow, _>)| async move {
+                let next = async {
+                    let mut flow = match flow {
+                        Ok(flow) => flow,
+                        Err(form) => input.begin(framing, form).await?,
+                    };
+                    Ok((flow.next().await?, flow))
                 };
-                Ok((flow.next().await?, flow))
-            };
-            match next.await {
-                Ok((piece, flow)) => Ok((!piece.is_empty()).then(|| (piece, (input, Some(flow))))),
-                Err(fault) => {
-                    input.state.lock().fault = Some(fault);
-                    Err(io::Error::from(io::ErrorKind::InvalidData))
+                match next.await {
+                    Ok((piece, flow)) => Ok((!piece.is_empty()).then(|| (piece, (input, Ok(flow))))),
+                    Err(fault) => {
+                        input.state.lock().fault = Some(fault);
+                        Err(io::Error::from(io::ErrorKind::InvalidData))
+                    }
                 }
-            }
-        });
-        let beginning = iter(form.map(|form| Ok(form.beginning.clone())));
-        s3s::Body::http_body_unsync(GuardedBody { pieces: beginning.chain(pieces).boxed(), length: self.length })
+            });
+        body_of(pieces.boxed(), size)
     }
 
     pub(super) fn reader(self: &Arc<Self>) -> S3Result<InputReader> {
@@ -132,7 +137,7 @@ impl RequestInput {
         Ok(InputReader { input: Arc::clone(self), body, rest })
     }
 
-    async fn begin(self: &Arc<Self>, framing: Framing) -> S3Result<BodyFlow> {
+    async fn begin(self: &Arc<Self>, framing: Framing, form: Option<Form>) -> S3Result<BodyFlow> {
         let (context, usage) = self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
         let mut reader = self.reader()?;
         match (usage, framing) {
@@ -141,12 +146,7 @@ impl RequestInput {
             }
             (BodyUse::Object, _) => Ok(BodyFlow::Plain(reader)),
             (_, Framing::Chunked { .. }) => Err(s3_error!(NotImplemented, "only objects and parts can be aws-chunked")),
-            (BodyUse::Form, _) => {
-                let length = self.length.unwrap_or(0) as usize;
-                let permit = context.gateway().forms.take(context.user(), length as u32).await?;
-                self.state.lock().form_permit = Some(permit);
-                Ok(BodyFlow::Form(reader.buffer(length.saturating_sub(FORM_FIELDS_BYTES_MAX)).await?))
-            }
+            (BodyUse::Form, _) => Ok(BodyFlow::Form(Box::new(FormFile::new(form.ok_or_else(incomplete)?, reader)))),
             (BodyUse::Document(expected, root), _) => {
                 let (expected, length) = (expected?, self.length.unwrap_or(0));
                 if length > DOCUMENT_BYTES_MAX as u64 {
@@ -169,7 +169,7 @@ impl RequestInput {
 enum BodyFlow {
     Plain(InputReader),
     Chunked(ChunkFilter),
-    Form(Bytes),
+    Form(Box<FormFile>),
     Document(Bytes),
 }
 
@@ -179,15 +179,19 @@ impl BodyFlow {
         match self {
             BodyFlow::Plain(reader) => reader.up_to(usize::MAX).await,
             BodyFlow::Chunked(filter) => filter.next().await,
-            BodyFlow::Form(rest) => Ok(rest.split_to(FORM_PIECE_BYTES.min(rest.len()))),
+            BodyFlow::Form(file) => file.next().await,
             BodyFlow::Document(document) => Ok(std::mem::take(document)),
         }
     }
 }
 
+pub(super) fn body_of(pieces: BoxStream<'static, io::Result<Bytes>>, size: SizeHint) -> s3s::Body {
+    s3s::Body::http_body_unsync(GuardedBody { pieces, size })
+}
+
 struct GuardedBody {
     pieces: BoxStream<'static, io::Result<Bytes>>,
-    length: Option<u64>,
+    size: SizeHint,
 }
 
 impl Body for GuardedBody {
@@ -196,13 +200,15 @@ impl Body for GuardedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         self.pieces.poll_next_unpin(cx).map_ok(|piece| {
-            self.length = self.length.map(|length| length.saturating_sub(piece.len() as u64));
+            if let Some(length) = self.size.exact() {
+                self.size.set_exact(length.saturating_sub(piece.len() as u64));
+            }
             Frame::data(piece)
         })
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.length.map(SizeHint::with_exact).unwrap_or_default()
+        self.size
     }
 }
 

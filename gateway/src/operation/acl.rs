@@ -6,10 +6,13 @@ mod grant;
 
 pub(super) use grant::{AclHeaders, owner};
 
-use super::Operations;
 use super::version::{Lookup, OpenedVersion};
+use super::{Operations, key};
 use crate::context::Context;
+use crate::error;
 use dfs_core::wire::metadata::{ANONYMOUS, BucketAcl, BucketChange, EVERYONE, FoundBucket, Principal, Right, Rights};
+use dfs_core::wire::metadata::{BucketDetails, ObjectKey, OpenObject, PartRange, Signer};
+use s3s::S3ErrorCode;
 use s3s::dto::{self, ObjectCannedACL};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -36,12 +39,12 @@ impl Operations {
             write: input.grant_write.as_deref(),
             write_acp: input.grant_write_acp.as_deref(),
         };
-        let bucket = context.bucket_details(&input.bucket).await?.info;
+        let details = context.bucket_details(&input.bucket).await?;
         let acl = match document(headers, input.access_control_policy.as_ref())? {
-            Some(document) => grant::parse_document(document, &bucket.owner)?,
+            Some(document) => parse_document(document, &details)?,
             None => headers.parse()?,
         };
-        context.change_setting_of(&bucket, BucketChange::Acl(acl)).await
+        context.change_setting_of(&details.info, BucketChange::Acl(acl)).await
     }
 
     pub(super) async fn get_object_acl(
@@ -72,9 +75,9 @@ impl Operations {
         match document(headers, input.access_control_policy.as_ref())? {
             Some(document) => {
                 let details = context.bucket_details(&input.bucket).await?;
-                require(grant::parse_document(document, &details.info.owner)? == details.acl)?;
+                require(parse_document(document, &details)? == details.acl)?;
             }
-            None => check_object_acl(&context, &input.bucket, headers).await?,
+            None => check_object_acl(&context, &input.bucket, &input.key, headers).await?,
         }
         Ok(S3Response::new(dto::PutObjectAclOutput::default()))
     }
@@ -82,9 +85,14 @@ impl Operations {
 
 /// Refuses the ACL of an object unless it changes nothing. Without ACL headers, this sends no request.
 ///
-/// A canned ACL says whether the public reads the object, and must agree with the bucket. Grant headers must name all grants of
+/// A canned ACL says whether the public reads the object, and must agree with the grants at its key. Grant headers must name all grants of
 /// the bucket, which only a caller with `manage` may learn.
-pub(super) async fn check_object_acl(context: &Context, bucket: &str, headers: AclHeaders<'_>) -> S3Result<()> {
+pub(super) async fn check_object_acl(
+    context: &Context,
+    bucket: &str,
+    key: &str,
+    headers: AclHeaders<'_>,
+) -> S3Result<()> {
     if headers.has_grants() {
         let mut acl = headers.parse()?;
         let details = context.bucket_details(bucket).await?;
@@ -93,19 +101,39 @@ pub(super) async fn check_object_acl(context: &Context, bucket: &str, headers: A
     }
     let Some(canned) = headers.canned else { return Ok(()) };
     let FoundBucket { info, public, .. } = context.find_bucket(bucket).await?;
-    let (anybody_reads, users_read) = (reads(&public, ANONYMOUS), reads(&public, EVERYONE));
+    let anybody_reads = reads(&public, ANONYMOUS) || is_public(context, key::parse(info.directory, key)?).await?;
+    let users_read = reads(&public, EVERYONE);
     require(match canned {
         ObjectCannedACL::PRIVATE | ObjectCannedACL::BUCKET_OWNER_READ | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => {
             !anybody_reads && !users_read
         }
         ObjectCannedACL::AUTHENTICATED_READ => users_read && !anybody_reads,
         // In S3, `WRITE` on an object allows nothing.
-        ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => {
-            anybody_reads || context.anonymous_rights(&info).await?.has(Right::Read)
-        }
+        ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => anybody_reads,
         ObjectCannedACL::AWS_EXEC_READ => false,
         _ => return Err(s3_error!(InvalidArgument, "there is no canned ACL {canned:?}")),
     })
+}
+
+/// Returns true if a request without a key can read an object with this key.
+async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
+    let open = OpenObject { key, version: None, parts: PartRange::default(), locates: false };
+    match context.client().signed_by(Signer::Anonymous).objects().open(&open).await.map_err(error::of_client) {
+        Ok(_) => Ok(true),
+        Err(error) if *error.code() == S3ErrorCode::NoSuchKey => Ok(true),
+        Err(error) if *error.code() == S3ErrorCode::AccessDenied => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the grants of an ACL in XML. It must leave the owner as it is: with all rights, unless that user was removed.
+fn parse_document(document: &dto::AccessControlPolicy, details: &BucketDetails) -> S3Result<BucketAcl> {
+    let (acl, owner) =
+        (grant::parse_document(document, &details.info.owner)?, Principal::User(details.info.owner.clone()));
+    if details.acl.contains_key(&owner) && acl.get(&owner) != Some(&Rights::ALL) {
+        return Err(s3_error!(NotImplemented, "an ACL must give FULL_CONTROL to the owner of the bucket"));
+    }
+    Ok(acl)
 }
 
 /// Returns the ACL in the body of a request, or `None` if it is in the headers.
@@ -130,6 +158,6 @@ fn require(changes_nothing: bool) -> S3Result<()> {
     }
     Err(s3_error!(
         AccessControlListNotSupported,
-        "an object has the ACL of its bucket, and this ACL differs from it; send none, or change that of the bucket"
+        "an object has the ACL of its bucket and its directories, and this ACL differs from that; send none, or change the bucket"
     ))
 }

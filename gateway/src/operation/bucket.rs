@@ -59,7 +59,12 @@ impl Operations {
     ) -> S3Result<S3Response<dto::DeleteBucketOutput>> {
         let (context, name) = (Context::of(&request)?, &request.input.bucket);
         let bucket = context.find_bucket(name).await?.info.directory;
-        context.client().buckets().remove(bucket, false).await.map_err(error::of_client)?;
+        if let Err(cause) = context.client().buckets().remove(bucket, false).await {
+            return Err(match context.client().buckets().explain_not_empty(bucket, &cause).await {
+                Some(explanation) => s3_error!(BucketNotEmpty, "{explanation}"),
+                None => error::of_client(cause),
+            });
+        }
         context.forget_bucket(name);
         Ok(S3Response::new(dto::DeleteBucketOutput {}))
     }
@@ -69,7 +74,8 @@ impl Operations {
         request: S3Request<dto::HeadBucketInput>,
     ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
         let context = Context::of(&request)?;
-        if !context.find_bucket(&request.input.bucket).await?.rights.has(Right::List) {
+        let found = context.find_bucket(&request.input.bucket).await?;
+        if !found.rights.has(Right::List) && !*found.has_grant_below {
             return Err(error::of_bucket(BucketRefusal::Denied));
         }
         Ok(S3Response::new(dto::HeadBucketOutput {
@@ -180,7 +186,7 @@ impl Operations {
 /// Refuses a request for a bucket in another region.
 fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
     let Some(given) = &input.create_bucket_configuration else { return Ok(()) };
-    if given.location_constraint.as_ref().is_some_and(|wanted| !["", region].contains(&wanted.as_str())) {
+    if given.location_constraint.as_ref().is_some_and(|wanted| !["", "US", region].contains(&wanted.as_str())) {
         return Err(s3_error!(IllegalLocationConstraintException, "the region of this gateway is {region}"));
     }
     Ok(())

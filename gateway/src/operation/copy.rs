@@ -60,14 +60,16 @@ impl Operations {
 
         let span = (0..source.object.summary.size).into();
         let (condition, properties) = (&condition, &properties);
-        let digests = &digests_of(context, source, span, algorithm).await?;
+        let digests = &context.while_wanted(&input.bucket, digests_of(context, source, span, algorithm)).await?;
         let store = |bucket| async move {
             let (key, digests) = (key::parse(bucket, &input.key)?, digests.clone());
             let object = NewObject { key, condition: condition.clone(), digests, properties: properties.clone() };
             if object.key.is_directory {
                 return put::put_directory(context, object, span.length).await;
             }
-            copy(context, source, span, CommitTarget::Object(Box::new(object))).await
+            context
+                .while_wanted(&input.bucket, copy(context, source, span, CommitTarget::Object(Box::new(object))))
+                .await
         };
         let stored = context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
             S3ErrorCode::PreconditionFailed if guards => {
@@ -105,12 +107,13 @@ impl Operations {
         };
         let source = open(context, &input.copy_source, on_source).await?;
         let span = parse_span(input.copy_source_range.as_deref(), source.object.summary.size)?;
-        let mut digests = digests_of(context, &source, span, info.checksum.map(|kind| kind.algorithm)).await?;
+        let algorithm = info.checksum.map(|kind| kind.algorithm);
+        let mut digests = context.while_wanted(&input.bucket, digests_of(context, &source, span, algorithm)).await?;
         if let Some(digests) = &mut digests {
             digests.checksum.take_if(|checksum| checksum.kind.is_composite);
         }
         let target = CommitTarget::Part(Box::new(NewPart { upload, number, digests }));
-        let stored = copy(context, &source, span, target).await?;
+        let stored = context.while_wanted(&input.bucket, copy(context, &source, span, target)).await?;
         let result = dto::CopyPartResult {
             e_tag: Some(digest::etag(&stored.digests)),
             last_modified: Some(digest::timestamp(stored.modified)),

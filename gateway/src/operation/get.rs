@@ -5,11 +5,15 @@ use super::digest::{self, with_checksum};
 use super::version::{self, Lookup, OpenedVersion};
 use super::{Operations, lock, multipart, property, tagging};
 use crate::context::Context;
+use crate::limit::WATCHED_BYTES_MIN;
 use crate::{body, error};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{BucketRefusal, Digests, PartRange};
-use http::header::{CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, HeaderMap, IF_RANGE, LAST_MODIFIED};
-use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput, Timestamp, TimestampFormat};
+use http::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES,
+    HeaderMap, IF_RANGE, LAST_MODIFIED,
+};
+use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
@@ -22,10 +26,12 @@ impl Operations {
             let permit = context.reserve(selection.span.length, file.chunk_size).await?;
             let reader = context.client().objects().read(&opened.object, selection.span, &permit.download_request());
             if let Some(reader) = reader {
-                output.body = Some(body::response_body(reader, permit).await?);
+                let watch = || context.world().scope.spawn(context.clone().until_revoked(input.bucket.clone())).owned();
+                let revoked = (selection.span.length > WATCHED_BYTES_MIN).then(watch);
+                output.body = Some(body::response_body(reader, permit, revoked).await?);
             }
         }
-        Ok(S3Response::new(output))
+        Ok(S3Response::with_headers(output, stored_headers(&opened, input)))
     }
 
     pub(super) async fn head_object(
@@ -35,7 +41,9 @@ impl Operations {
         let (context, input) = (Context::of(&request)?, input_of_head(request.input));
         let opened = open(&context, &input, false).await?;
         let selection = select(&opened, &input, &request.headers)?;
-        Ok(response_to_head(describe(&opened, &selection, &input)))
+        let mut response = response_to_head(describe(&opened, &selection, &input));
+        response.headers.extend(stored_headers(&opened, &input));
+        Ok(response)
     }
 }
 
@@ -118,13 +126,29 @@ fn select<'a>(opened: &'a OpenedVersion, input: &GetObjectInput, headers: &Heade
     }
 }
 
-/// Returns all of the response except its body.
+/// Returns the headers that the object keeps, except those that the request overrides.
+fn stored_headers(opened: &OpenedVersion, input: &GetObjectInput) -> HeaderMap {
+    let headers = [
+        (CACHE_CONTROL, input.response_cache_control.is_some()),
+        (CONTENT_DISPOSITION, input.response_content_disposition.is_some()),
+        (CONTENT_ENCODING, input.response_content_encoding.is_some()),
+        (CONTENT_LANGUAGE, input.response_content_language.is_some()),
+        (CONTENT_TYPE, input.response_content_type.is_some()),
+        (EXPIRES, input.response_expires.is_some()),
+    ];
+    let kept = headers.into_iter().filter(|(_, is_overridden)| !is_overridden);
+    kept.filter_map(|(name, _)| property::verbatim_header(&opened.object.extended, name.as_str()).map(|it| (name, it)))
+        .collect()
+}
+
+/// Returns all of the response except its body and [`stored_headers`].
 fn describe(opened: &OpenedVersion, selection: &Selection<'_>, input: &GetObjectInput) -> GetObjectOutput {
     let (object, span) = (&opened.object, selection.span);
     let stored = |name| property::header(&object.extended, name);
-    let header = |name, overridden: &Option<String>| overridden.clone().or_else(|| stored(name));
-    let default_type = if object.file.is_some() { "application/octet-stream" } else { "application/x-directory" };
-    let expires = stored("expires").and_then(|text| Timestamp::parse(TimestampFormat::HttpDate, &text).ok());
+    let default_type = match object.file {
+        Some(_) => mime_guess::from_path(&input.key).first_raw().unwrap_or("application/octet-stream"),
+        None => "application/x-directory",
+    };
     let (metadata, missing) = property::metadata(&object.extended);
     let count = |count: usize| i32::try_from(count).ok().filter(|count| *count > 0);
     let (object_lock_mode, object_lock_retain_until_date, object_lock_legal_hold_status) = lock::headers(object.lock);
@@ -135,16 +159,16 @@ fn describe(opened: &OpenedVersion, selection: &Selection<'_>, input: &GetObject
     let content_range = || format!("bytes {}-{}/{}", span.offset, span.end() - 1, object.summary.size);
     let output = GetObjectOutput {
         accept_ranges: Some("bytes".to_owned()),
-        cache_control: header("cache-control", &input.response_cache_control),
+        cache_control: input.response_cache_control.clone(),
         checksum_type: kind.map(digest::checksum_type),
-        content_disposition: header("content-disposition", &input.response_content_disposition),
-        content_encoding: header("content-encoding", &input.response_content_encoding),
-        content_language: header("content-language", &input.response_content_language),
+        content_disposition: input.response_content_disposition.clone(),
+        content_encoding: input.response_content_encoding.clone(),
+        content_language: input.response_content_language.clone(),
         content_length: span.length.try_into().ok(),
         content_range: selection.is_partial.then(content_range),
-        content_type: header("content-type", &input.response_content_type).or_else(|| Some(default_type.to_owned())),
+        content_type: input.response_content_type.clone().or_else(|| Some(default_type.to_owned())),
         e_tag: Some(digest::etag(&opened.digests)),
-        expires: input.response_expires.clone().or(expires),
+        expires: input.response_expires.clone(),
         last_modified: Some(digest::timestamp(object.summary.modified)),
         metadata: Some(metadata),
         missing_meta: count(missing),

@@ -53,7 +53,7 @@ impl Operations {
         let number = part_number(input.part_number)?;
         let (upload, info) = &find(context, &input.bucket, &input.key, &input.upload_id).await?;
         let algorithm = info.checksum.map(|kind| kind.algorithm);
-        let body = RequestBody::new(context, stream, &request.headers, request.trailing_headers.clone(), algorithm)?;
+        let body = RequestBody::new(&request, stream, algorithm)?;
         let target =
             |digests| CommitTarget::Part(Box::new(NewPart { upload: upload.clone(), number, digests: Some(digests) }));
         let stored = body.store(&input.bucket, |_, source| put::upload(context, &upload.key, source, target)).await?;

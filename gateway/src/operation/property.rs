@@ -5,6 +5,7 @@
 use super::acl::AclHeaders;
 use super::{acl, lock, tagging};
 use crate::context::Context;
+use crate::guard::lenient::VerbatimHeaders;
 use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use dfs_core::wire::metadata::{ExtendedAttributes, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, ObjectProperties};
 use http::{HeaderName, HeaderValue};
@@ -16,6 +17,7 @@ const METADATA_BYTES_MAX: usize = 2048;
 
 /// What a request gives to a new object besides its bytes.
 pub(super) struct StatedProperties<'a> {
+    pub(super) key: &'a str,
     /// Each header that is stored, with its name.
     pub(super) headers: [(&'static str, Option<&'a str>); 6],
     pub(super) expires: Option<&'a Timestamp>,
@@ -31,6 +33,7 @@ pub(super) struct StatedProperties<'a> {
 macro_rules! stated_properties {
     ($input:expr) => {
         super::property::StatedProperties {
+            key: &$input.key,
             headers: [
                 ("cache-control", $input.cache_control.as_deref()),
                 ("content-disposition", $input.content_disposition.as_deref()),
@@ -65,9 +68,14 @@ impl StatedProperties<'_> {
         let lock = lock::of_headers(self.lock_mode, self.retain_until, self.legal_hold, now)?;
         let mut extended = tagging::of_header(self.tagging.unwrap_or_default())?;
         self.add_headers(&mut extended)?;
+        for (name, value) in request.extensions.get::<VerbatimHeaders>().into_iter().flat_map(|headers| &headers.0) {
+            extended
+                .0
+                .extend((!value.is_empty()).then(|| (format!("{HEADER_ATTRIBUTE}{name}"), value.as_bytes().to_vec())));
+        }
         self.add_metadata(&mut extended)?;
         check_size(&extended)?;
-        acl::check_object_acl(&Context::of(request)?, bucket, self.acl).await?;
+        acl::check_object_acl(&Context::of(request)?, bucket, self.key, self.acl).await?;
         Ok(ObjectProperties { extended, lock })
     }
 
@@ -121,6 +129,11 @@ pub(super) fn below<'a>(extended: &'a ExtendedAttributes, start: &'a str) -> imp
 pub(super) fn header(extended: &ExtendedAttributes, name: &str) -> Option<String> {
     let value = extended.0.get(&format!("{HEADER_ATTRIBUTE}{name}"))?;
     String::from_utf8(value.clone()).ok().filter(|text| HeaderValue::from_str(text).is_ok())
+}
+
+/// Returns a stored header as it was sent, even if it is not UTF-8 or not valid for its name.
+pub(super) fn verbatim_header(extended: &ExtendedAttributes, name: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(extended.0.get(&format!("{HEADER_ATTRIBUTE}{name}"))?).ok()
 }
 
 /// Returns the user metadata, and the number of entries that are left out. s3s encodes values that are not ASCII (RFC 2047).

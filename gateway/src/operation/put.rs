@@ -6,7 +6,7 @@ use super::{Operations, condition, key};
 use crate::body::{BodySource, RequestBody};
 use crate::context::Context;
 use crate::error;
-use dfs_client::ClientError;
+use dfs_client::{ClientError, Source};
 use dfs_core::wire::metadata::{
     CommitTarget, Digests, NewObject, ObjectKey, ObjectLock, PutDirectory, StoredObject, UploadTarget,
 };
@@ -21,16 +21,15 @@ impl Operations {
     ) -> S3Result<S3Response<dto::PutObjectOutput>> {
         let (context, stream) = (&Context::of(&request)?, request.input.body.take());
         let input = &request.input;
-        let body = RequestBody::new(context, stream, &request.headers, request.trailing_headers.clone(), None)?;
+        let body = RequestBody::new(&request, stream, None)?;
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
         let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
-        let size = body.size();
-        let store = |bucket, source| async move {
+        let store = |bucket, source: BodySource| async move {
             let key = key::parse(bucket, &input.key)?;
             let (condition, properties) = (condition.clone(), properties.clone());
             let object = NewObject { key: key.clone(), condition, digests: None, properties };
             if key.is_directory {
-                return put_directory(context, object, size).await;
+                return put_directory(context, object, source.size().unwrap_or(u64::MAX)).await;
             }
             let target = |digests| CommitTarget::Object(Box::new(NewObject { digests: Some(digests), ..object }));
             upload(context, &key, source, target).await

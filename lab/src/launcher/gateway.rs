@@ -5,7 +5,9 @@ use crate::s3::{Credentials, Endpoint};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::Role;
+use dfs_core::limit::RETENTION_DAYS_MAX;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::ChangeUser;
 use std::io;
 
 /// The user whose access key `cluster up` prints.
@@ -74,6 +76,15 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
         Err(error) => return Err(error),
     }
     if client.users().show(DEV_USER).await?.buckets_max == 0 {
+        let locks = ChangeUser {
+            name: DEV_USER.to_owned(),
+            lock_days: Some(RETENTION_DAYS_MAX as u32),
+            ..ChangeUser::default()
+        };
+        match client.users().change(&locks).await {
+            Ok(_) | Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => {}
+            Err(error) => return Err(error),
+        }
         client.buckets().set_limit(DEV_USER, DEV_BUCKETS).await?;
     }
     Ok(client.access_keys().create(Some(DEV_USER)).await?.into())

@@ -19,7 +19,7 @@ impl FileSystem {
     }
 
     /// Copies the bytes of a write within the limits of memory. It never waits for other requests, and works on any thread.
-    pub fn receive(&self, bytes: &[u8]) -> Result<WrittenBytes, Errno> {
+    pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
         self.volume.receive(bytes)
     }
 

@@ -74,6 +74,12 @@ impl ProcessTree for ProcessCache {
     }
 }
 
+/// Returns the supplementary groups of a thread.
+pub fn groups(thread: u32) -> Vec<u32> {
+    let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
+    field::<String>(&status, "Groups:").unwrap_or_default().split(' ').filter_map(|id| id.parse().ok()).collect()
+}
+
 /// Source: proc_pid_status(5).
 fn read_facts(thread: u32) -> ThreadFacts {
     let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();

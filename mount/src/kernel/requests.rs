@@ -1,18 +1,19 @@
 //! Receives the requests of the kernel on the thread of `fuser`, and calls the [`FileSystem`] for each.
 
-use super::lock;
 use super::reply::XattrValue;
 use super::tasks::KernelRequests;
+use super::{lock, process};
 use crate::limit::REQUEST_BYTES_MAX;
 use crate::mount_point::{SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
-use crate::{AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin};
+use crate::{AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin};
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::ACCESS_ACL;
 use dfs_core::wire::metadata::{ExtendedChange, FileOwner, LockKind};
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags,
-    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -46,6 +47,9 @@ impl Filesystem for KernelRequests {
         // set-ID bits to the file system.
         let useful =
             InitFlags::FUSE_HANDLE_KILLPRIV_V2 | InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_CACHE_SYMLINKS;
+        let useful = useful | InitFlags::FUSE_EXPORT_SUPPORT | InitFlags::FUSE_DONT_MASK;
+        // A kernel that enforces access control lists also enforces modes.
+        let needed = if self.files.is_personal() { needed } else { needed | InitFlags::FUSE_POSIX_ACL };
         config.add_capabilities(needed | useful & config.capabilities()).map_err(|_| io::ErrorKind::Unsupported)?;
         let _ = (config.set_max_write(REQUEST_BYTES_MAX as u32), config.set_max_background(64));
         Ok(())
@@ -61,8 +65,15 @@ impl Filesystem for KernelRequests {
         self.spawn(async move { files.forget(inode(number), lookups) });
     }
 
-    fn getattr(&self, request: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        self.serve(request, reply, async move |files| files.attributes(inode(number)).await);
+    fn getattr(&self, request: &Request, number: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+        self.serve(request, reply, async move |files| match handle {
+            Some(handle) => files.attributes_of_open(inode(number), open(handle)).await,
+            None => files.attributes(inode(number)).await,
+        });
+    }
+
+    fn access(&self, request: &Request, number: INodeNo, wanted: AccessFlags, reply: ReplyEmpty) {
+        self.serve(request, reply, async move |files| files.check_access(inode(number), wanted.bits()).await);
     }
 
     fn setattr(
@@ -106,13 +117,13 @@ impl Filesystem for KernelRequests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         device: u32,
         owner: Owner,
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
+        self.make(request, umask, reply, async move |files| {
             files.make_node(inode(parent), &name, mode, device.into(), file_owner(owner)).await
         });
     }
@@ -123,12 +134,12 @@ impl Filesystem for KernelRequests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         owner: Owner,
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
+        self.make(request, umask, reply, async move |files| {
             files.make_directory(inode(parent), &name, mode, file_owner(owner)).await
         });
     }
@@ -188,14 +199,14 @@ impl Filesystem for KernelRequests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         owner: Owner,
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
+        self.make(request, umask, reply, async move |files| {
             files.create(inode(parent), &name, mode, file_owner(owner), flags).await
         });
     }
@@ -205,13 +216,13 @@ impl Filesystem for KernelRequests {
         request: &Request,
         parent: INodeNo,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        self.change(request, false, reply, async move |files| {
+        self.make(request, umask, reply, async move |files| {
             files.create_nameless(inode(parent), mode, file_owner(owner), flags).await
         });
     }
@@ -257,9 +268,9 @@ impl Filesystem for KernelRequests {
         };
         let (length, bytes) = (bytes.len() as u32, self.files.receive(bytes));
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let caller = Caller { process: self.processes.process_of(request.pid()), thread, clears_set_id };
+        let caller = Caller { process: self.processes.process_of(request.pid()), thread, clears_set_id, umask: 0 };
         self.serve_thread(thread, reply, async move |files| {
-            files.called_by(caller).write(open(handle), offset, bytes?, origin).await.map(|()| length)
+            files.called_by(caller).write(open(handle), offset, bytes, origin).await.map(|()| length)
         });
     }
 
@@ -337,6 +348,10 @@ impl Filesystem for KernelRequests {
         self.serve(request, reply, async move |files| files.read_directory(open(handle), offset).await);
     }
 
+    fn fsyncdir(&self, request: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.serve(request, reply, async move |files| files.synchronise_directory(inode(number)).await);
+    }
+
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
         self.serve_thread(0, reply, async move |files| {
             files.release_directory(open(handle));
@@ -360,7 +375,20 @@ impl Filesystem for KernelRequests {
     ) {
         let change = attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
         let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
+        let is_unprivileged = name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
+        let groups =
+            is_unprivileged.then(|| Vec::from_iter(process::groups(request.pid()).into_iter().chain(request.gid())));
         self.change(request, false, reply, async move |files| {
+            // As with chmod(2), only a member of the group keeps the set-group-ID bit. The kernel leaves that to the file system.
+            if let Some(groups) = groups {
+                let Attributes { mode, owner, .. } = files.attributes(inode(number)).await?;
+                if u32::from(mode) & libc::S_ISGID != 0 && !groups.contains(&owner.group) {
+                    let mode = Some(u32::from(mode) & !libc::S_ISGID);
+                    files
+                        .set_attributes(inode(number), AttributeRequest { mode, ..AttributeRequest::default() })
+                        .await?;
+                }
+            }
             files.set_extended(inode(number), change?, must_exist).await
         });
     }

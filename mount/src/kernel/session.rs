@@ -37,13 +37,13 @@ impl Mount {
             MountOption::FSName(settings.source.clone()),
             // `MountOption::Subtype` has no effect for root.
             MountOption::CUSTOM("subtype=dfs".to_owned()),
-            MountOption::DefaultPermissions,
             MountOption::NoAtime,
             MountOption::NoDev,
             MountOption::NoSuid,
             if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
             if settings.is_read_only { MountOption::RO } else { MountOption::RW },
         ];
+        config.mount_options.extend((!settings.is_personal).then_some(MountOption::DefaultPermissions));
         if !settings.is_read_only {
             let directory = settings.temporary_directory.canonicalize().map_err(MountError::TemporaryDirectory)?;
             if directory.starts_with(&path) {

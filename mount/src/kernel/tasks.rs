@@ -7,8 +7,11 @@ use crate::{Caller, FileSystem, HandleNumber, LockRequest, signal};
 use dfs_transport::world::Scope;
 use fuser::{ReplyEmpty, Request};
 use rustix::io::Errno;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use tokio::runtime::Handle;
+
+const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes locks; if it loses one, only the descriptor with \
+    that lock fails, and its other changes go on; run the mount in the namespace of the host to fence whole processes";
 
 pub struct KernelRequests {
     pub(super) files: FileSystem,
@@ -16,13 +19,14 @@ pub struct KernelRequests {
     runtime: Handle,
     pub(super) processes: Arc<ProcessCache>,
     pub(super) interrupts: InterruptTable,
+    has_warned: Once,
 }
 
 impl KernelRequests {
     pub fn new(files: FileSystem, scope: Scope) -> KernelRequests {
         let (processes, interrupts) = (Arc::new(ProcessCache::default()), InterruptTable::default());
         files.connect_processes(processes.clone());
-        KernelRequests { files, scope, runtime: Handle::current(), processes, interrupts }
+        KernelRequests { files, scope, runtime: Handle::current(), processes, interrupts, has_warned: Once::new() }
     }
 
     /// Starts a task. Tasks start in the order of the requests.
@@ -53,12 +57,33 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let caller = Caller { process: self.processes.process_of(request.pid()), thread: request.pid(), clears_set_id };
+        let caller = Caller {
+            process: self.processes.process_of(request.pid()),
+            thread: request.pid(),
+            clears_set_id,
+            umask: 0,
+        };
         self.serve(request, reply, |files| operation(files.called_by(caller)));
+    }
+
+    /// Like [`KernelRequests::change`], for a new file or directory.
+    pub(super) fn make<T: Send, F>(
+        &self,
+        request: &Request,
+        umask: u32,
+        reply: impl Reply<T>,
+        operation: impl FnOnce(FileSystem) -> F,
+    ) where
+        F: Future<Output = Result<T, Errno>> + Send + 'static,
+    {
+        self.change(request, false, reply, |files| operation(files.called_by(Caller { umask, ..files.caller() })));
     }
 
     /// Like [`KernelRequests::change`], for a lock. Any signal interrupts a request that waits.
     pub(super) fn serve_lock(&self, request: &Request, handle: HandleNumber, lock: LockRequest, reply: ReplyEmpty) {
+        if request.pid() == 0 && lock.mode.is_some() {
+            self.has_warned.call_once(|| tracing::warn!("{UNKNOWN_PROCESS}"));
+        }
         let interrupt = self.interrupts.watch(request.request_id());
         self.change(request, false, reply, async move |files| {
             let waits = lock.waits && lock.mode.is_some();

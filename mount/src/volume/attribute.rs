@@ -9,6 +9,8 @@ use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
 use crate::state::{Author, Draft, DraftOrigin, InodeState, Life, Naming};
 use dfs_client::{ClientError, FileTarget, Right, SessionId};
+use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
+use dfs_core::wire::metadata::{ACCESS_ACL, Acl};
 use dfs_core::wire::metadata::{AttributeChange, ChangeOwner, ExtendedChange, FileOwner, FileType, ListEntry};
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -43,10 +45,15 @@ impl Volume {
         };
         let stored = state.base().map_or(0, |base| base.info.data_bytes) + state.pending.dirty.data_bytes();
         // The kernel does not notice that a write clears set-ID bits, or that a commit changes the times of a directory.
-        let may_change = state.has_set_id() || state.is_directory() && state.is_touched();
+        // It would also take the size of an older revision for the end of an open file.
+        let may_change = state.has_set_id()
+            || state.is_directory() && state.is_touched()
+            || state.handles > 0 && state.has_gone_back();
         // A file without an owner seems to belong to the user of the mount, who has not agreed to lend any rights to it.
-        let lends_nothing = attributes.owner.is_none() && !state.is_directory();
-        let shown_mode = attributes.mode.map(|mode| if lends_nothing { mode.without_set_id() } else { mode });
+        // In a personal mount, so do the files of others.
+        let owner = attributes.owner.filter(|owner| !self.settings.is_personal || owner.user == self.stored_owner.user);
+        let lends_nothing = owner.is_none() && !state.is_directory();
+        let shown_mode = state.shown_mode().map(|mode| if lends_nothing { mode.without_set_id() } else { mode });
         Attributes {
             generation: state.removals,
             number: inode.number(),
@@ -60,7 +67,7 @@ impl Volume {
             links: state.links.max(matches!(state.life, Life::Draft(_)).into()),
             device,
             valid: if may_change || state.is_expired() { Duration::ZERO } else { CACHE_TIME },
-            owner: attributes.owner.unwrap_or(self.owner),
+            owner: owner.filter(|_| !self.settings.is_personal).unwrap_or(self.owner),
         }
     }
 
@@ -94,7 +101,13 @@ impl Volume {
             // The commit of written bytes would set the time again, and clear set-ID bits.
             let sets_id = update.change.mode.is_some_and(|mode| mode != mode.without_set_id());
             let is_undone_by_writes = update.change.modified.is_some() || sets_id;
-            if state.life.is_shared() { state.life.is_local() || is_undone_by_writes } else { state.is_frozen() }
+            // Only the cluster changes an access control list.
+            let changes_acl = update.change.mode.is_some() && state.extended.0.contains_key(ACCESS_ACL);
+            if state.life.is_shared() {
+                state.life.is_local() || is_undone_by_writes
+            } else {
+                state.is_frozen() || changes_acl
+            }
         };
         if must_store {
             lock = self.store_early(inode, lock).await?;
@@ -125,7 +138,7 @@ impl Volume {
             target,
             user,
             group,
-            default: self.owner,
+            default: self.stored_owner,
             change,
         })
     }
@@ -194,6 +207,19 @@ impl Volume {
         must_exist: Option<bool>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
+        // `cp -p` sets each mode in this way, and a new file need not be stored for that.
+        let plain = change.value.as_deref().filter(|_| change.name == ACCESS_ACL).and_then(Acl::decode);
+        let mode = plain.filter(|acl| acl.mask.is_none()).and_then(|acl| {
+            let state = inode.state.lock();
+            let special = u32::from(state.shown_mode()?) & 0o7000;
+            (state.life.is_local() && state.extended.0.is_empty())
+                .then(|| (special | u32::from(acl.permissions())).into())
+        });
+        if mode.is_some() {
+            let update =
+                AttributeUpdate { change: AttributeChange { mode, ..Default::default() }, ..Default::default() };
+            return self.set_attributes(inode, update, None, None, session).await;
+        }
         let mut lock = inode.lock().await;
         if inode.state.lock().life.is_local() {
             lock = self.store_early(inode, lock).await?;
@@ -215,9 +241,15 @@ impl Volume {
     ) -> Result<(), Errno> {
         let id = {
             let mut state = inode.state.lock();
-            let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::NOSPC)?;
+            let mut changed = (self.complete(&state, update).apply(state.attributes), state.extended.clone());
+            if let Some(change) = &extended {
+                change.apply(&mut changed.0, &mut changed.1).map_err(|_| Errno::INVAL)?;
+                if changed.1.bytes() > LARGE_ATTRIBUTES_BYTES_MAX {
+                    return Err(Errno::NOSPC);
+                }
+            }
             if state.life.naming() == Naming::Absent || state.is_directory() && state.links == 0 {
-                (state.attributes, state.extended) = (self.complete(&state, update).apply(state.attributes), changed);
+                (state.attributes, state.extended) = changed;
                 return Ok(());
             }
             state.id

@@ -89,7 +89,7 @@ impl PendingCommit<'_> {
         let is_new = path.is_some();
         let target = path.map_or(FileTarget::Inode(self.inode.state.lock().id), FileTarget::Path);
         let applied = match self.volume.client.tree().find(target).await? {
-            Some(ListEntry::File(found)) => self.inode.state.lock().handle_conflict(found, self.volume.owner),
+            Some(ListEntry::File(found)) => self.inode.state.lock().handle_conflict(found, self.volume.stored_owner),
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
             // The name is free again.
             None if is_new => Ok(()),

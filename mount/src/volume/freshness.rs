@@ -29,7 +29,7 @@ impl Volume {
             if validity == Validity::Undecided && inode.state.lock().is_expired() {
                 validity = self.refresh(inode).await?;
             }
-            if validity == Validity::Gone && inode.id != self.live.root {
+            if validity == Validity::Gone && inode.id != self.live.root && !inode.state.lock().awaits_return() {
                 return Err(Errno::STALE);
             }
         }

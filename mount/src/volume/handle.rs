@@ -8,6 +8,7 @@ use crate::interface::HandleNumber;
 use crate::names::EntryName;
 use crate::state::{Author, Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
 use dfs_client::{InodeId, Right, Rights};
+use dfs_core::id::History;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
@@ -63,12 +64,16 @@ pub struct OpenFile {
     pub opener: u32,
     /// The number of losses of the file before this handle was opened.
     losses: u32,
+    /// The history of the metadata in which it was opened.
+    pub(super) history: Option<History>,
+    /// True once a recovery of the cluster has lost the bytes that it was reading.
+    pub(super) has_lost_revision: AtomicBool,
     pub(super) read_ahead: tokio::sync::Mutex<ReadAhead>,
 }
 
 impl OpenFile {
     /// `flags` are those of open(2).
-    fn new(inode: &Arc<Inode>, flags: i32) -> OpenFile {
+    fn new(inode: &Arc<Inode>, flags: i32, history: Option<History>) -> OpenFile {
         let mut state = inode.state.lock();
         let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
         let is_direct = flags & O_ACCMODE == O_WRONLY && (flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0);
@@ -82,6 +87,8 @@ impl OpenFile {
             is_mapped: false.into(),
             opener: 0,
             losses: state.losses.count,
+            history,
+            has_lost_revision: false.into(),
             read_ahead: Default::default(),
         }
     }
@@ -124,6 +131,9 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
+        if parent.state.lock().awaits_return() {
+            return Err(Errno::NOENT);
+        }
         let (is_key, name) = (name.to_str().is_some(), EntryName::new(parent.id, name));
         let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
         let (path, is_sealed) = (name.path()?, parent.state.lock().is_sealed);
@@ -139,12 +149,13 @@ impl Volume {
         };
         let (id, now) = (self.reserve_id().await?, Instant::now());
         let mut state = InodeState::new(id, life, attributes, now);
+        state.inherit_acl(&parent.state.lock());
         (state.parent, state.is_sealed) = (parent.id, is_sealed);
         state.rights = parent.state.lock().rights;
         let inode = self.live.create(state);
         self.live.names.lock().insert(name, id, now);
         parent.state.lock().handle_local_entry(attributes.modified, now);
-        Ok(OpenFile::new(&inode, flags | O_CREAT))
+        Ok(OpenFile::new(&inode, flags | O_CREAT, self.client.history()))
     }
 
     /// Creates a file without a name: `O_TMPFILE`. The cluster gets it when it is linked, or when memory runs short.
@@ -160,8 +171,10 @@ impl Volume {
             return Err(Errno::OPNOTSUPP);
         }
         let mut state = InodeState::new(self.reserve_id().await?, Life::Nameless, attributes, Instant::now());
+        state.inherit_acl(&parent.state.lock());
         (state.links, state.parent, state.rights) = (0, parent.id, parent.state.lock().rights);
-        let (room, file) = (self.room_in(parent).await?, OpenFile::new(&self.live.create(state), flags));
+        let (room, file) =
+            (self.room_in(parent).await?, OpenFile::new(&self.live.create(state), flags, self.client.history()));
         // Its writes need no request of their own: if they are lost, it cannot be linked.
         file.inode.state.lock().room = room;
         Ok(file)
@@ -185,7 +198,7 @@ impl Volume {
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
         let draft_lock = self.prepare_draft(inode, flags).await?;
-        let file = OpenFile::new(inode, flags);
+        let file = OpenFile::new(inode, flags, self.client.history());
         if let Some(lock) = draft_lock {
             // The kernel drops its pages of a file that `open` empties.
             self.truncate(inode, lock, 0, AttributeChange::default(), author).await?;
@@ -223,6 +236,18 @@ impl Volume {
     /// Makes all changes of a file durable and visible, for `fsync`.
     pub async fn synchronise(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
         self.store_open(file).await.and(self.take_loss(file))
+    }
+
+    /// Stores the files of a directory that the cluster does not know yet, for `fsync` of the directory. Drafts wait for their own.
+    pub async fn synchronise_directory(self: &Arc<Self>, directory: &Inode) -> Result<(), Errno> {
+        for name in self.live.new_files(directory.id) {
+            let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
+            let lock = inode.lock().await;
+            if matches!(inode.state.lock().life, Life::New(_)) {
+                drop(self.store_early(&inode, lock).await?);
+            }
+        }
+        Ok(())
     }
 
     /// Makes all changes of a file durable and visible, for `close`. The next `fsync` still reports a loss.

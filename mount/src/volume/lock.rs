@@ -235,7 +235,8 @@ impl Volume {
     /// A process has the locks that it has taken, and each `flock` whose descriptor it has inherited.
     pub fn session_of_process(&self, process: u32) -> Result<Option<SessionId>, Errno> {
         let table = &self.claims.table;
-        if table.lock().is_empty() {
+        // The kernel reports process 0 for all programs outside of the mount's PID namespace. Only their handles are fenced.
+        if process == 0 || table.lock().is_empty() {
             return Ok(None);
         }
         let mut losses: BTreeMap<InodeNumber, bool> = BTreeMap::new();

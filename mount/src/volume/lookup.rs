@@ -28,13 +28,37 @@ impl Volume {
         }
         let cached = self.inodes.lock().get(id);
         if let Some(inode) = cached.or_else(|| self.live.get(id)) {
-            return Ok(inode);
+            return self.follow(inode).await;
         }
         let asked = Instant::now();
         let entry = self.client.tree().find(FileTarget::Inode(id)).await.map_err(errno)?.ok_or(Errno::STALE)?;
         let inode = self.live.get_or_create(&entry, asked);
         self.inodes.lock().remember(&inode, 1);
         Ok(inode)
+    }
+
+    /// Returns the directory that has taken the place of one that went with its last file, and otherwise the same inode. So a
+    /// program that waits in such a directory finds it empty, and then sees the next file.
+    pub(super) async fn follow(&self, inode: Arc<Inode>) -> Result<Arc<Inode>, Errno> {
+        let Some(name) = inode.state.lock().implied_name.clone() else { return Ok(inode) };
+        let must_ask = {
+            let state = inode.state.lock();
+            !state.is_gone && state.needs_refresh(Instant::now())
+        };
+        if must_ask {
+            self.refresh(&inode).await?;
+        }
+        if !inode.state.lock().awaits_return() {
+            return Ok(inode);
+        }
+        let parent = Box::pin(self.inode(self.live.number(name.directory), 0)).await?;
+        if parent.state.lock().is_gone {
+            return Ok(inode);
+        }
+        let (name, asked) = (EntryName::new(parent.id, name.name), Instant::now());
+        let found = self.find(&name).await?;
+        let next = self.enter_found(&name, &found, asked).filter(|next| next.state.lock().is_directory());
+        Ok(next.inspect(|next| self.inodes.lock().remember(next, 0)).unwrap_or(inode))
     }
 
     pub fn forget(&self, number: InodeNumber, lookups: u64) {
@@ -52,7 +76,11 @@ impl Volume {
             self.list_ahead(&name, &walk).await?;
         }
         let asked = Instant::now();
-        let found = self.find(&name).await?;
+        let was_gone = parent.state.lock().awaits_return();
+        let found = match self.find(&name).await {
+            Err(Errno::STALE) if parent.state.lock().handle_missing(asked) && was_gone => Err(Errno::NOENT),
+            found => found,
+        }?;
         let compared = found.entry.as_ref().map(|entry| self.compare(&name, entry, asked));
         if self.walks.lock().handle_found(thread, &name, compared, Instant::now()) {
             return Err(Errno::STALE);
@@ -66,7 +94,7 @@ impl Volume {
 
     /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
     /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
-    pub(super) async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
+    pub async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
         let is_allowed = |state: &InodeState| state.life.is_local() || needed.without(state.rights).is_empty();
         if is_allowed(&inode.state.lock()) {
             return Ok(());
@@ -88,7 +116,8 @@ impl Volume {
     /// Returns the inode of a name that was just listed for a walk of this thread.
     fn guess(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
         let now = Instant::now();
-        let id = self.live.names.lock().take_listed(name, thread, now)?;
+        let is_unchecked = self.walks.lock().has_guess(thread, name);
+        let id = self.live.names.lock().take_listed(name, thread, is_unchecked, now)?;
         let inode = self.live.get(id).filter(|inode| inode.state.lock().can_be_guessed(now))?;
         self.walks.lock().handle_guess(thread, name.clone(), id, now);
         Some(inode)
@@ -150,6 +179,8 @@ impl Volume {
         let entry = entry.filter(|entry| !self.is_obsolete(name, entry, asked))?;
         let inode = self.live.get_or_create(entry, asked);
         inode.state.lock().handle_found(Some(entry), asked);
+        inode.state.lock().implied_name =
+            matches!(entry, ListEntry::Directory(it) if !it.is_kept).then(|| name.clone());
         // A listing does not say which rights its entries have. They have at least those of their directory.
         let inherited = self.live.get(name.directory).map(|directory| directory.state.lock().rights);
         inode.state.lock().rights = inherited.unwrap_or_default();

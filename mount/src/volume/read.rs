@@ -12,6 +12,7 @@ use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
 use rustix::io::Errno;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -71,6 +72,12 @@ impl Volume {
         self.with_current_revision(file, || self.read_known(file, span)).await
     }
 
+    /// Fails with `EIO` if a recovery of the cluster has lost bytes that the file had while this handle was open.
+    pub fn check_revision(&self, file: &OpenFile) -> Result<(), Errno> {
+        let is_lost = file.history != self.client.history() && file.inode.state.lock().has_gone_back();
+        if file.has_lost_revision.fetch_or(is_lost, Ordering::Relaxed) || is_lost { Err(Errno::IO) } else { Ok(()) }
+    }
+
     /// Runs `read`, and once more with the current revision of the file if the known one is gone.
     pub(super) async fn with_current_revision<T, F: Future<Output = Result<T, Errno>>>(
         self: &Arc<Self>,
@@ -92,7 +99,7 @@ impl Volume {
         let bytes = span.length.clamp(BLOCK_BYTES.into(), REQUEST_BYTES_MAX as u64) as u32;
         loop {
             let memory = (file.inode.reading.acquire_many(bytes).await, self.memory.reading.acquire_many(bytes).await);
-            file.check_readable()?;
+            file.check_readable().and(self.check_revision(file))?;
             match self.plan_read(&file.inode, span) {
                 ReadPlan::Stored(base, span) => return self.read_stored(file, base, span).await.map_err(stale_errno),
                 ReadPlan::Changed(mut source) => {

@@ -106,15 +106,15 @@ impl Volume {
             *lock = self.start_stream(inode, range.start);
         }
         let place = match &*lock {
-            None => Some(self.buffer(inode, range.start, bytes).await?),
+            None => self.buffer(inode, range.start, bytes).await.map(Some),
             Some(stream) => match stream.writes.reserve().await.ok() {
                 Some(room) => {
-                    room.send(self.load(bytes).await?.into());
-                    Some(DirtyBytes::Streamed)
+                    self.load(bytes).await.map(|bytes| room.send(bytes.into())).map(|()| Some(DirtyBytes::Streamed))
                 }
-                None => None,
+                None => Ok(None),
             },
         };
+        let place = place.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
         let Some(place) = place else {
             return self.store_early(inode, lock).await.and(Err(Errno::IO));
         };
@@ -145,6 +145,18 @@ impl Volume {
             state.pending.on_failure = if is_versioned { OnFailure::Lose } else { OnFailure::Undo };
         }
         self.store_early(inode, lock).await.map(drop)
+    }
+
+    /// Handles written bytes for which the temporary directory has no room.
+    fn handle_unkept_write(&self, inode: &Inode, lock: &mut WriteLock, error: Errno) {
+        if matches!(inode.state.lock().life, Life::Draft(_)) {
+            // It would become a version that lacks these bytes.
+            self.drop_changes(inode, lock, StoreError::Final(error));
+        } else {
+            let advice =
+                "if the program has emptied the file before, `dfs-cli undelete --overwrite` restores its old content";
+            tracing::warn!(file = inode.describe(), "a write has failed; {advice}");
+        }
     }
 
     async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {

@@ -44,8 +44,11 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
 
     let (counters, mut files, mut bytes, mut removed_bytes) = (&tables.counters, 0, 0_u64, 0_u64);
     for version in tables.versions() {
-        let total = if version.has_name || version.is_kept { &mut bytes } else { &mut removed_bytes };
-        *total = total.wrapping_add(version.record.size);
+        if version.has_name || version.is_kept {
+            bytes = bytes.wrapping_add(version.record.size);
+        } else {
+            removed_bytes = removed_bytes.wrapping_add(version.record.removed_bytes());
+        }
         files += u64::from(version.has_name);
     }
     facts += compare("files", &counters.files, &files)?;

@@ -57,6 +57,7 @@ impl Recount {
             if let Some(version) = record.version() {
                 (own.files, own.linked) = (1, (record.links() > 1).into());
                 (own.bytes, own.stored_bytes) = (version.size.into(), record.stored_bytes().into());
+                *own.unused_bytes = record.unused_bytes().into();
             } else {
                 (own.directories, own.marked) = (1, record.is_marked().into());
                 self.subdirectories.insert((first.directory, *id));

@@ -106,6 +106,7 @@ pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
         prefix: Some(root.clone()),
         is_read_only: false,
         allows_others: false,
+        is_personal: false,
         label: "simulated".to_owned(),
         defers_exclusive_creates: false,
         refuses_programs: false,

@@ -2,6 +2,7 @@
 
 use super::{Nodes, Stage, require};
 use crate::fault::FaultKind;
+use crate::matrix::{self, Place, SimulatedDoors};
 use crate::objects::ObjectUsers;
 use crate::verdict::Verdict;
 use crate::work_gate::WorkGate;
@@ -30,6 +31,21 @@ impl<'s> Stage<'s> {
         };
         let work = async { tokio::join!(users.run(random, &gate, PAUSE, false), end).0 };
         self.step(format_args!("S3 users work for {time:?}"), work).await;
+    }
+
+    /// Runs each cell of the matrix this many times, in each kind of place.
+    pub async fn run_matrix(&self, rounds: usize) {
+        let (gateway, admin) = (self.cluster().cluster.gateways[0].clone(), self.users[1].user);
+        for place in Place::ALL {
+            let mut random = self.cluster().fork_random();
+            let run = async {
+                let mut doors = SimulatedDoors::new(admin, &gateway, place).await?;
+                let outcome = matrix::run(&mut doors, place, rounds, |count| random.index(count)).await;
+                require(outcome.is_ok(), || outcome.unwrap_err())
+            };
+            self.step(format_args!("all doors agree in {}", place.directory()), admin.process().run(Box::pin(run)))
+                .await;
+        }
     }
 
     /// Runs a scripted part of the S3 users.

@@ -14,6 +14,9 @@ pub(super) fn all() -> Vec<Story> {
                 "Gateways that get killed, a mount and a plain client see each key as one, also across a new leader (151, 153).",
             )
             .with_gateways(),
+        story("matrix", 1, 3, async |stage| stage.run_matrix(3).await)
+            .shows("The client, a mount and S3 agree on bytes, owners, modes, metadata, usage and the trash, in each kind of place.")
+            .with_gateways(),
         story("late-change", 1, 3, late_change)
             .shows("A change whose client has given up does not undo what that client has written since (157).")
             .with_gateways(),

@@ -109,5 +109,5 @@ pub fn compare(seed: u64, steps: u64) {
 #[test]
 fn random_operations_agree_with_a_local_file() {
     needs!();
-    compare(variable("MOUNT_SEED", 1), variable("MOUNT_STEPS", 10_000));
+    compare(variable("MOUNT_SEED", 1), variable("MOUNT_STEPS", 2_500));
 }

@@ -38,7 +38,11 @@ pub fn attributes_are_stored() {
         let set = |name, value: &[u8], flags| setxattr(&path, name, value, flags);
         assert_eq!([set("user.a", b"1", XattrFlags::CREATE), set("user.b", b"2", XattrFlags::empty())], [Ok(()); 2]);
         assert_eq!(set("user.a", b"3", XattrFlags::CREATE), Err(Errno::EXIST));
-        assert_eq!(set("user.c", &[0; 9000], XattrFlags::empty()), Err(Errno::NOSPC));
+        assert_eq!(set("user.c", &[0; 65_536], XattrFlags::empty()), Ok(()));
+        assert_eq!(
+            [set("user.d", &[0; 9000], XattrFlags::empty()), removexattr(&path, "user.c")],
+            [Err(Errno::NOSPC), Ok(())]
+        );
         assert_eq!([removexattr(&path, "user.b"), removexattr(&path, "user.b")], [Ok(()), Err(Errno::NODATA)]);
     }
     let other = mount.again(&[]);

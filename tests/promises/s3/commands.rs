@@ -139,6 +139,8 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     alice("s3 bucket adopt photos").fails(11, "manage");
     run(&cluster, "s3 bucket adopt photos --owner dev").succeeds();
     assert_eq!(get(&cluster, "photos/cat"), (200, "purr".to_owned()));
+    alice("s3 bucket create vault --object-lock").fails(11, "users set --object-lock");
+    run(&cluster, "users set alice --object-lock 1d").succeeds();
     alice("s3 bucket create vault --object-lock").succeeds();
     assert_eq!(fields(&cluster, "s3 bucket list", "object_lock"), [false, false, true]);
     assert_eq!(fields(&cluster, &format!("s3 bucket list --cluster {file}"), "name"), ["first", "vault"]);

@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 const DAY: i64 = 24 * 3600;
 
-fn signer(s3: &S3, seconds: i64) -> Signer {
+pub(super) fn signer(s3: &S3, seconds: i64) -> Signer {
     Signer::new(s3.key.as_ref().unwrap(), seconds)
 }
 
@@ -40,7 +40,7 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
 }
 
 #[test]
-fn a_request_has_one_signature_of_version_4() {
+fn a_request_has_one_signature_that_expires() {
     let s3 = S3::shared();
     let (id, anonymous) = (&s3.key.as_ref().unwrap().id, s3.anonymous());
     s3.get("/").unsigned_header("authorization", "AWS4-HMAC-SHA256 x").send().fails(400, "InvalidArgument");
@@ -49,8 +49,8 @@ fn a_request_has_one_signature_of_version_4() {
     let old = anonymous.get("/").header("date", "Tue, 27 Mar 2007 19:36:42 +0000");
     old.header("authorization", format!("AWS {id}:c2lnbmF0dXJl")).send().fails(400, "InvalidRequest");
     let old = format!("/?AWSAccessKeyId={id}&Expires=4000000000&Signature=c2lnbmF0dXJl");
-    anonymous.get(&old).send().fails(400, "InvalidRequest");
-    s3.connect().finish(&altered(anonymous.get(&old), "Signature", "%53ignature")).fails(400, "InvalidRequest");
+    anonymous.get(&old).send().fails(403, "AccessDenied");
+    s3.connect().finish(&altered(anonymous.get(&old), "Signature", "%53ignature")).fails(403, "AccessDenied");
 
     let mut for_sts = signer(&s3, 0);
     for_sts.service = "sts";
@@ -177,7 +177,7 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     }
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
     let cut = signed_form(&s3, "forms", "in/a", private, b"text");
-    s3.connect().finish(&altered(cut, "--edge--", "no edge!")).fails(400, "InvalidRequest");
+    s3.connect().finish(&altered(cut, "--edge--", "no edge!")).fails(400, "MalformedPOSTRequest");
     assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
 }
 
@@ -232,7 +232,7 @@ fn import(s3: &S3, id: &str, secret: &str) -> S3 {
 }
 
 #[test]
-fn a_form_with_a_right_signature_of_version_2_is_refused() {
+fn a_form_with_signature_version_2_must_expire_within_a_week() {
     let s3 = import(&S3::shared(), "old-forms", "a-fixed-secret");
     s3.bucket("old-forms");
     let policy = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"a"}]}"#);
@@ -243,29 +243,34 @@ fn a_form_with_a_right_signature_of_version_2_is_refused() {
         ("policy", &policy),
         ("signature", "a/idf0N5kTRtf4EDmEsJFCyjFVs="),
     ];
-    form(&s3, "old-forms", &fields, b"text").send().fails(400, "InvalidRequest");
+    assert!(form(&s3, "old-forms", &fields, b"text").send().fails(403, "AccessDenied").text().contains("seven days"));
     s3.head("/old-forms/a").send().fails(404, "");
 }
 
 #[test]
-fn forms_are_bounded_and_those_without_a_key_leave_memory_to_the_others() {
+fn forms_are_streamed_within_the_sizes_of_their_policy() {
     let gateway = GatewayProcess::start(&S3::shared(), &[]);
-    let (s3, file) = (&gateway.s3, bytes(100_000, 1));
-    s3.bucket("crowded-forms");
-    let anonymous = || form(s3, "crowded-forms", &[("key", "a")], &file);
-    let stated = |length: usize| anonymous().header("content-length", length.to_string());
-    stated((16 << 20) + 1).send().fails(400, "EntityTooLarge");
+    let (s3, file) = (&gateway.s3, bytes(17 << 20, 1));
+    s3.bucket("large-forms");
+    signed_form(s3, "large-forms", "in/a", ("acl", "private"), &file).send().succeeds();
+    assert!(s3.get("/large-forms/in/a").send().succeeds().body == file);
+    let stated = form(s3, "large-forms", &[("key", "a")], b"").header("content-length", (6_u64 << 30).to_string());
+    stated.send().fails(400, "EntityTooLarge");
     form(s3, "any", &[("key", &"k".repeat(70_000))], b"").send().fails(400, "MalformedPOSTRequest");
-    let stalled = [(); 4].map(|()| {
-        let mut connection = s3.connect();
-        connection.write(&stated(16 << 20).bytes());
-        connection
-    });
-    let mut responses = (0..100).map(|_| anonymous().send());
-    responses.find(|response| response.status != 403).expect("a busy gateway").fails(503, "SlowDown");
-    signed_form(s3, "crowded-forms", "in/a", ("acl", "private"), &file).send().succeeds();
-    drop(stalled);
-    anonymous().send().fails(403, "AccessDenied");
+
+    s3.put("/large-forms?acl").header("x-amz-acl", "public-read-write").send().succeeds();
+    let policy =
+        r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"b"},["content-length-range",200000,300000]]}"#;
+    let send = |size: usize| {
+        form(s3, "large-forms", &[("key", "b"), ("policy", &BASE64_STANDARD.encode(policy))], &file[..size]).send()
+    };
+    send(199_999).fails(400, "EntityTooSmall");
+    send(300_001).fails(400, "EntityTooLarge");
+    s3.head("/large-forms/b").send().fails(404, "");
+    for size in [200_000, 300_000] {
+        send(size).succeeds();
+        assert!(s3.get("/large-forms/b").send().body == file[..size]);
+    }
 }
 
 /// A153

@@ -14,7 +14,8 @@ pub struct Key {
 /// A key at one time.
 #[derive(Clone)]
 pub struct Signer {
-    key: Key,
+    pub key: Key,
+    pub region: &'static str,
     /// As in `x-amz-date`.
     pub date: String,
     pub service: &'static str,
@@ -39,11 +40,11 @@ impl Signer {
         let now = OffsetDateTime::from(std::time::SystemTime::now()) + Duration::seconds(seconds);
         let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
         let date = format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month));
-        Signer { key: key.clone(), date, service: "s3" }
+        Signer { key: key.clone(), date, region: "us-east-1", service: "s3" }
     }
 
     fn scope(&self) -> String {
-        format!("{}/us-east-1/{}/aws4_request", &self.date[..8], self.service)
+        format!("{}/{}/{}/aws4_request", &self.date[..8], self.region, self.service)
     }
 
     pub fn credential(&self) -> String {

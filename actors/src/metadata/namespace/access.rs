@@ -7,7 +7,7 @@ use dfs_core::format::Behaviour;
 use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
-use dfs_core::wire::metadata::{AddUser, Decision, Event, Once};
+use dfs_core::wire::metadata::{AddUser, Decision, Event, ListEntry, Once, SetAttributes, SetUpUser, is_acl};
 use dfs_core::wire::request::NAMESPACE;
 use futures_util::FutureExt;
 
@@ -44,6 +44,25 @@ impl NamespaceServer {
         let checked = request.request.clone();
         self.look_up(client, move |access| access.check_home(&checked)).await?;
         self.record(client, request).await.map(drop)
+    }
+
+    pub(super) async fn set_up_user(&self, request: Once<SetUpUser>, client: &Caller) -> Result<(), Refusal> {
+        let checked = request.request.user.clone();
+        self.look_up(client, move |access| access.check_home(&checked)).await?;
+        self.record(client, request).await.map(drop)
+    }
+
+    /// Refuses an access control list while the state machine would store it without enforcing it.
+    pub(super) async fn set_attributes(
+        &self,
+        request: Once<SetAttributes>,
+        client: &Caller,
+    ) -> Result<ListEntry, Refusal> {
+        let (level, needed) = (self.raft.state().level, Behaviour::CommonFacts.level());
+        if level < needed && request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name)) {
+            return Err(Refusal::LevelTooLow { needed, level });
+        }
+        self.raft.write_for(client, request).await
     }
 
     /// Writes a command that causes events.

@@ -71,7 +71,7 @@ impl NamespaceServer {
             Once<RemoveDirectory> => raft.write_for(client, request),
             Once<MakeLink> => raft.write_for(client, request),
             Once<ReserveInodes> => raft.write_for(client, request),
-            Once<SetAttributes> => raft.write_for(client, request),
+            Once<SetAttributes> => self.set_attributes(request, client),
             Once<ChangeOwner> => raft.write_for(client, request),
             Once<Purge> => self.record(client, request),
             // Sessions and locks.
@@ -122,6 +122,8 @@ impl NamespaceServer {
             Once<RemoveMetadataNode> => self.remove_metadata_node(request, sender, client),
             // Users and grants.
             Once<AddUser> => self.add_user(request, client),
+            Once<SetUpUser> => self.set_up_user(request, client),
+            Once<ChangeUser> => self.record(client, request),
             Once<RemoveUser> => self.record(client, request),
             Once<SetMembership> => self.record(client, request),
             Once<SetBucketLimit> => self.record(client, request),
@@ -135,6 +137,7 @@ impl NamespaceServer {
             // Buckets and objects. Objects and parts get their bytes with a usual commit.
             Once<CreateBucket> => self.create_bucket(request, client),
             Once<RemoveBucket> => self.record(client, request),
+            Once<SetBucketOwner> => self.record(client, request),
             Once<ChangeBucket> => self.record(client, request),
             FindBucket => self.look_up(client, move |access| access.find_bucket(&request)),
             ShowBucket => self.read(client, move |access| access.show_bucket(&request)),

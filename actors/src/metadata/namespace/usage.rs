@@ -24,6 +24,10 @@ impl NamespaceServer {
         let known = self.raft.storage_nodes();
         let records: Vec<NodeRecord> = known.iter().cloned().collect();
         let status = self.node_status(&records, deadline).await?;
+        // A new leader would report the space of the nodes that it has not heard of as missing.
+        if status.iter().any(|node| node.health == Health::Unknown) {
+            return Err(Refusal::Unavailable);
+        }
         let (.., usable) = overview::space(&known, records.iter().zip(&status), settings.replication);
 
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);

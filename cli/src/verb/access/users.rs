@@ -1,5 +1,7 @@
 //! `users`: adds, changes, shows and removes users, and issues their client files.
 
+mod setting;
+
 use super::{bucket_limit, grant_table, names, principal_name};
 use crate::command::client_file::{ClientFileArgs, needs_invitations};
 use crate::command::confirmation::{check_can_confirm, confirmed};
@@ -8,10 +10,9 @@ use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
-use crate::verb::file::quota::file_limit;
 use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};
-use crate::view::table::{Table, count, labelled};
+use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{UserReport, UserRightsReport};
@@ -19,13 +20,10 @@ use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::descent::Ancestor;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{HOMES, Home, InvitedRole, LimitChange, Quota};
+use dfs_core::wire::metadata::{ChangeUser, UserSettings};
+use dfs_core::wire::metadata::{HOMES, Home, InvitedRole, Quota};
 use dfs_lab::client_file::IssuedClientFile;
-
-/// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
-const BYTES_PER_FILE: u64 = 16 * 1024;
-const FILES_MIN: u64 = 10_000;
+use setting::{SettingArgs, allow_buckets};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -37,6 +35,7 @@ Only administrators can use these commands. See docs/ACCESS.md.";
 const ADD_EXAMPLES: &str = "\
 Examples:
   dfs-cli users add alice --quota 100GiB
+  dfs-cli users add bob --uid 1002
   dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
   dfs-cli users add app --no-home --no-file --buckets 5
 
@@ -50,9 +49,18 @@ Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw
 
 const SET_EXAMPLES: &str = "\
 Examples:
-  dfs-cli users set alice --buckets 10
+  dfs-cli users set alice --quota 200GiB --buckets 10
+  dfs-cli users set alice --uid 1001 --gid 100
+  dfs-cli users set backup --object-lock 90d
 
-Buckets that the user already owns stay. A new bucket has no quota; `dfs-cli quota` sets one.";
+Existing files, buckets and retentions stay as they are.";
+
+const DISABLE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users disable alice
+  dfs-cli users enable alice
+
+This covers the command line, mounts and S3. The files, the grants and the keys of the user stay.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -83,18 +91,27 @@ enum UsersVerb {
     /// Make another client file for a user
     #[command(after_help = ISSUE_EXAMPLES)]
     Issue(IssueArgs),
-    /// Change how many S3 buckets a user may own
-    #[command(after_help = SET_EXAMPLES)]
+    /// Change the uid, the quota or other limits of a user
+    #[command(after_help = SET_EXAMPLES, group = clap::ArgGroup::new("change").required(true).multiple(true)
+        .args(["uid", "no_uid", "quota", "files", "buckets", "object_lock"]))]
     Set {
-        /// Name of the user
-        #[arg(value_parser = principal_name)]
-        name: String,
-        /// Number of S3 buckets that the user may own
-        #[arg(long, value_name = "N")]
-        buckets: u32,
         #[command(flatten)]
-        cluster: ClusterArgs,
+        user: UserArgs,
+        #[command(flatten)]
+        settings: SettingArgs,
+        /// Give new files the owner of their directory again
+        #[arg(long, conflicts_with = "uid")]
+        no_uid: bool,
+        /// Directory that counts for the quota [default: the one from `users add`, or home/NAME]
+        #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
+        home: Option<FileName>,
     },
+    /// Refuse all requests of a user, until `users enable`
+    #[command(after_help = DISABLE_EXAMPLES)]
+    Disable(UserArgs),
+    /// Let a disabled user in again
+    #[command(after_help = DISABLE_EXAMPLES)]
+    Enable(UserArgs),
     /// List the users with their groups
     #[command(after_help = LIST_EXAMPLES)]
     List {
@@ -136,6 +153,15 @@ enum UsersVerb {
 }
 
 #[derive(Args, Debug)]
+struct UserArgs {
+    /// Name of the user
+    #[arg(value_parser = principal_name)]
+    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
 struct IssueArgs {
     /// Name of the user
     #[arg(value_parser = principal_name)]
@@ -154,17 +180,10 @@ struct AddArgs {
     /// Directory on which the user gets all rights [default: home/NAME]
     #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
     home: Option<FileName>,
-    /// Limit for the size of that directory, such as 100GiB
-    #[arg(long, value_name = "SIZE")]
-    quota: Option<ByteCount>,
-    /// Limit for its files and directories, such as 1M, or none [default: one per 16 KiB of --quota, at least 10k]
-    #[arg(long, value_name = "N", value_parser = file_limit)]
-    files: Option<LimitChange>,
-    /// Number of S3 buckets that the user may own; --quota does not cover them
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    buckets: u32,
+    #[command(flatten)]
+    settings: SettingArgs,
     /// Give the user no directory and no rights
-    #[arg(long, conflicts_with_all = ["home", "quota", "files"])]
+    #[arg(long, conflicts_with = "home")]
     no_home: bool,
     /// Make no client file, because the user has a certificate
     #[arg(long, conflicts_with = "json")]
@@ -177,7 +196,9 @@ impl UsersArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (UsersVerb::Add(AddArgs { issue: IssueArgs { cluster, .. }, .. })
         | UsersVerb::Issue(IssueArgs { cluster, .. })
-        | UsersVerb::Set { cluster, .. }
+        | UsersVerb::Set { user: UserArgs { cluster, .. }, .. }
+        | UsersVerb::Disable(UserArgs { cluster, .. })
+        | UsersVerb::Enable(UserArgs { cluster, .. })
         | UsersVerb::List { cluster, .. }
         | UsersVerb::Show { cluster, .. }
         | UsersVerb::Remove { cluster, .. }) = &self.verb;
@@ -186,7 +207,22 @@ impl UsersArgs {
             async |world, client| match &self.verb {
                 UsersVerb::Add(arguments) => arguments.run(world, client).await,
                 UsersVerb::Issue(arguments) => arguments.run(world, client).await,
-                UsersVerb::Set { name, buckets, .. } => allow_buckets(client, name, *buckets).await,
+                UsersVerb::Set { user, settings, no_uid, home } => {
+                    settings.set(client, &user.name, *no_uid, home.as_ref()).await
+                }
+                UsersVerb::Disable(user) | UsersVerb::Enable(user) => {
+                    let is_disabled = matches!(self.verb, UsersVerb::Disable(_));
+                    client
+                        .users()
+                        .change(&ChangeUser {
+                            name: user.name.clone(),
+                            is_disabled: Some(is_disabled),
+                            ..ChangeUser::default()
+                        })
+                        .await?;
+                    note(format_args!("{} is {}", user.name, if is_disabled { "disabled" } else { "enabled" }));
+                    Ok(())
+                }
                 UsersVerb::List { json, .. } => list(client, *json).await,
                 UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
                 UsersVerb::Remove { name, yes, force, descent, .. } => {
@@ -198,16 +234,6 @@ impl UsersArgs {
 }
 
 impl AddArgs {
-    /// Returns the quota of the home directory. A limit of bytes alone would let the user fill the metadata with empty files.
-    fn limits(&self) -> Quota {
-        let bytes = self.quota.map(|bytes| bytes.0);
-        let files = match self.files {
-            Some(LimitChange::Set(files)) => files,
-            Some(LimitChange::Keep) | None => bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN)),
-        };
-        Quota { bytes, files }
-    }
-
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let IssueArgs { name, file, cluster, .. } = &self.issue;
         let home = match &self.home {
@@ -230,14 +256,23 @@ impl AddArgs {
         } else {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
-        let quota = self.limits();
-        client.users().add(name, home.clone().map(|directory| Home { directory, quota })).await?;
-        match (home, Some(quota).filter(|quota| *quota != Quota::default())) {
-            (Some(home), Some(quota)) => {
-                note(format_args!("added {name}, with all rights on {home}, and {quota} there"))
+        let settings = self.settings.of_new_user();
+        let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
+        let is_plain = UserSettings { quota: Quota::default(), ..settings } == UserSettings::default();
+        match client.users().set_up(name, home_with(Quota::default()), settings).await {
+            // Until the cluster is upgraded, the quota is that of the home.
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. }))
+                if is_plain && (home.is_some() || settings == UserSettings::default()) =>
+            {
+                client.users().add(name, home_with(settings.quota)).await?;
             }
-            (Some(home), None) => note(format_args!("added {name}, with all rights on {home}")),
-            (None, _) => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
+            added => added?,
+        }
+        let quota =
+            if settings.quota == Quota::default() { String::new() } else { format!(", and {}", settings.quota) };
+        match home {
+            Some(home) => note(format_args!("added {name}, with all rights on {home}{quota}")),
+            None => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
         }
         if let Some(prepared) = prepared {
             let advise =
@@ -247,9 +282,9 @@ impl AddArgs {
         if invites {
             self.issue.invite(client).await?;
         }
-        if self.buckets > 0 {
-            let hint = format!("finish with `dfs-cli users set {name} --buckets {}`", self.buckets);
-            allow_buckets(client, name, self.buckets).await.map_err(|failure| failure.hint(hint))?;
+        if let Some(buckets @ 1..) = self.settings.buckets {
+            let hint = format!("finish with `dfs-cli users set {name} --buckets {buckets}`");
+            allow_buckets(client, name, buckets).await.map_err(|failure| failure.hint(hint))?;
         }
         Ok(())
     }
@@ -287,12 +322,6 @@ impl IssueArgs {
     }
 }
 
-async fn allow_buckets(client: &Client, name: &str, buckets: u32) -> Result<(), Failure> {
-    client.buckets().set_limit(name, buckets).await?;
-    note(format_args!("{name} may own {}", count(buckets.into(), "bucket", "buckets")));
-    Ok(())
-}
-
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let users: Vec<UserReport> = client.users().list().await?.into_iter().map(UserReport::from).collect();
     if as_json {
@@ -302,7 +331,12 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let mut table = Table::new(["USER", "GROUPS"]);
-    users.iter().for_each(|user| table.row([&user.name, &names(&user.groups)]));
+    for user in &users {
+        table.row([
+            &format!("{}{}", user.name, if user.settings.disabled { " (disabled)" } else { "" }),
+            &names(&user.groups),
+        ]);
+    }
     print(table)
 }
 
@@ -312,7 +346,7 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
     let report = UserRightsReport::new(user, grants);
     let text = || {
         let facts = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
-        let facts = labelled(facts.into_iter().chain(bucket_limit(&report.user)));
+        let facts = labelled(facts.into_iter().chain(report.user.settings.facts()).chain(bucket_limit(&report.user)));
         let grants = if report.grants.is_empty() {
             "No grant applies.\n".into()
         } else {

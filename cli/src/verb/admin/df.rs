@@ -6,11 +6,20 @@ use crate::verb::file::du::keepers;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
+use dfs_client::Client;
+use dfs_client::ClientError;
 use dfs_client::failure::Failure;
+use dfs_client::failure::FailureKind;
 use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_core::id::InodeId;
+use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::Space;
 use dfs_core::wire::metadata::{FileTarget, KeeperNames};
+use std::collections::BTreeMap;
+
+/// Maximum number of directories that are shown to a user.
+const OWN_DIRECTORIES_MAX: usize = 50;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -18,7 +27,9 @@ Examples:
   dfs-cli df --keepers
   dfs-cli df --json | jq .usable.free_bytes
 
-The first row is the space for files with the default number of copies. The second row is the disks, with everything else that is on them. Only storage nodes that are alive count; `dfs-cli nodes` shows each of them. The size of the files includes older versions and parts; --keepers tells them apart.";
+The first row is the space for files with the default number of copies. The second row is the disks, with everything else that is on them. Only storage nodes that are alive count; `dfs-cli nodes` shows each of them. The size of the files includes older versions and parts; --keepers tells them apart.
+
+A user who may not observe the cluster gets the space of its own directories, within their quotas. Its JSON has only `usable`, for its home.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -41,31 +52,63 @@ pub struct DfArgs {
 
 impl DfArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let report: SpaceReport = run_with_client(
+        run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
-                let mut report = SpaceReport::from(client.admin().status().await?);
+                let mut report = match client.admin().status().await {
+                    Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.keepers => {
+                        return self.show_own(client).await;
+                    }
+                    summary => SpaceReport::from(summary?),
+                };
                 if self.keepers {
                     let files = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
                     report.keepers =
                         Some(dfs_client::report::keeper_usage(client.tree(), KeeperNames::default(), &files).await?);
                 }
-                Ok(report)
+                show(self.json, || &report, || text(&report))
             },
-        )?;
-        show(self.json, || &report, || text(&report))
+        )
+    }
+
+    /// Shows what a mount of each directory of the user would show.
+    async fn show_own(&self, client: &Client) -> Result<(), Failure> {
+        let user = client.users().who_am_i().await?.user;
+        let mut grants = client.grants().usable_by(&user).await?;
+        grants.sort_by_key(|grant| (Some(grant.directory) != *user.home, grant.name.clone()));
+        grants.dedup_by_key(|grant| grant.directory);
+        let mut rows = Vec::new();
+        for grant in grants.iter().take(OWN_DIRECTORIES_MAX) {
+            let Space { total_bytes, free_bytes, .. } = client.tree().space(grant.directory).await?;
+            let figures = SpaceFigures { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes), free_bytes };
+            rows.push((format!("{}/", grant.name), figures));
+        }
+        let none = || {
+            Failure::new(FailureKind::Denied, "you have no grant on any directory")
+                .hint("an administrator gives one with `dfs-cli grant`")
+        };
+        let (_, first) = rows.first().ok_or_else(none)?;
+        show(
+            self.json,
+            || BTreeMap::from([("usable", first)]),
+            || table(rows.iter().map(|(name, space)| (name.as_str(), space))).to_string(),
+        )
     }
 }
 
-fn text(report: &SpaceReport) -> String {
+fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Table<5> {
     let mut table = Table::new(["SPACE", ">SIZE", ">USED", ">FREE", ">FULL"]);
-    let for_files = format!("for files ({})", count(report.replication.into(), "copy", "copies"));
-    for (what, space) in [(for_files.as_str(), &report.usable), ("on disks", &report.disks)] {
-        let SpaceFigures { total_bytes, used_bytes, free_bytes } = *space;
+    for (what, &SpaceFigures { total_bytes, used_bytes, free_bytes }) in rows {
         let percent = (u128::from(used_bytes) * 100).checked_div(total_bytes.into());
         let full = percent.map_or("-".to_owned(), |percent| format!("{percent} %"));
         table.row([&what, &ByteCount(total_bytes), &ByteCount(used_bytes), &ByteCount(free_bytes), &full]);
     }
+    table
+}
+
+fn text(report: &SpaceReport) -> String {
+    let for_files = format!("for files ({})", count(report.replication.into(), "copy", "copies"));
+    let table = table([(for_files.as_str(), &report.usable), ("on disks", &report.disks)]);
     let (bytes, deleted) = (ByteCount(report.file_bytes), ByteCount(report.restorable_bytes));
     let keepers = report.keepers.as_ref().map(|sums| format!("\n{}", keepers::table(sums))).unwrap_or_default();
     format!("{table}\n{} ({bytes}); {deleted} can be undeleted\n{keepers}", count(report.files, "file", "files"))

@@ -17,7 +17,7 @@ use dfs_client::report::moment;
 use dfs_client::{ClientSettings, FileName, World};
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
-use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountSettings};
+use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountPoint, MountSettings};
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
 use std::ffi::OsString;
@@ -28,7 +28,11 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use tracing_subscriber::prelude::*;
+
+/// The pause before the next try to reach a cluster that does not respond. A try takes some seconds itself.
+const START_PAUSE: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -58,6 +62,24 @@ pub struct MountArgs {
     /// Let other users use the mount, as far as permissions allow
     #[arg(long)]
     allow_other: bool,
+    /// Show all files as yours, and let only grants decide [default, except for root and with --allow-other]
+    #[arg(long, conflicts_with_all = ["shared", "allow_other"])]
+    personal: bool,
+    /// Show the owners of files, and enforce their modes and ACLs
+    #[arg(long)]
+    shared: bool,
+    /// If the cluster does not respond, keep trying until --timeout
+    #[arg(long)]
+    wait: bool,
+    /// If the cluster does not respond, return, and keep trying in the background
+    #[arg(long, requires = "detach")]
+    wait_in_background: bool,
+    /// Only change --read-only and --noexec of the existing mount
+    #[arg(long)]
+    remount: bool,
+    /// Succeed if a cluster is mounted there already
+    #[arg(long, hide = true)]
+    if_absent: bool,
     /// Create files faster. Lock files (O_EXCL) then do not exclude other machines
     #[arg(long)]
     local_excl: bool,
@@ -94,6 +116,19 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 
 impl MountArgs {
     pub fn run(mut self) -> Result<(), Failure> {
+        let running = MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
+        if self.remount {
+            let absent = || {
+                Failure::new(
+                    FailureKind::NotFound,
+                    format_args!("no cluster is mounted on {}", self.directory.display()),
+                )
+            };
+            let changed = running.ok_or_else(absent)?.remount(self.read_only, self.noexec);
+            return changed.map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
+        } else if self.if_absent && running.is_some() {
+            return Ok(());
+        }
         match self.source.as_deref().map(Location::parse).transpose()? {
             Some(Location::Cluster(source)) => {
                 self.prefix = source.name;
@@ -131,13 +166,19 @@ impl MountArgs {
             ..ClientSettings::default()
         };
         let client = connect::open(world, &cluster, self.bandwidth.limit(patient))?;
-        let log = self.detached.then(|| self.open_log()).transpose()?;
+        let mut log = self.detached.then(|| self.open_log()).transpose()?;
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let settings = MountSettings {
-            source: cluster.display().to_string(),
+            // `mount -a` skips a line whose source is that of a mount, even if the process of the mount has died.
+            source: format!(
+                "{}:/{}",
+                cluster.display(),
+                self.prefix.as_ref().map(ToString::to_string).unwrap_or_default()
+            ),
             prefix: self.prefix.clone(),
             is_read_only: self.read_only,
             allows_others: self.allow_other,
+            is_personal: self.personal || !(self.shared || self.allow_other || rustix::process::geteuid().is_root()),
             label: format!("{}:{}", host.trim(), absolute(&self.directory)?.display()),
             defers_exclusive_creates: self.local_excl,
             refuses_programs: self.noexec,
@@ -146,18 +187,36 @@ impl MountArgs {
             timeout,
         };
         let hides_files = self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let (directory, began) = (absolute(&self.directory)?, Instant::now());
+        let start = async {
+            loop {
+                match Mount::start(world, client.clone(), &directory, settings.clone())
+                    .await
+                    .map_err(|error| self.explain(error))
+                {
+                    Err(failure) if failure.kind == FailureKind::Unavailable && self.wait_in_background => {
+                        if let Some(log) = log.take() {
+                            note("the cluster does not respond; it will be mounted when it does");
+                            leave_terminal(log);
+                        }
+                    }
+                    Err(failure)
+                        if failure.kind == FailureKind::Unavailable && self.wait && began.elapsed() < timeout => {}
+                    started => return started,
+                }
+                sleep(START_PAUSE).await;
+            }
+        };
         let mut mount = tokio::select! {
-            mount = Mount::start(world, client.clone(), &self.directory, settings) => mount.map_err(|error| self.explain(error))?,
+            mount = start => mount?,
             () = interrupt.received() => return Err(Failure::interrupted()),
         };
         if hides_files {
             note(format_args!("the files in {} are hidden until it is unmounted", self.directory.display()));
         }
         match log {
-            Some(log) => {
-                let _ = (rustix::process::setsid(), std::env::set_current_dir("/"), rustix::stdio::dup2_stderr(log));
-                let _ = output::print("mounted\n");
-            }
+            Some(log) => leave_terminal(log),
+            None if self.detached => note(format_args!("mounted on {}", directory.display())),
             None => note(format_args!("mounted on {}; Ctrl-C unmounts", self.directory.display())),
         }
         tokio::select! {
@@ -204,6 +263,12 @@ impl MountArgs {
             MountError::NotStored { .. } => Failure::new(FailureKind::Unavailable, error),
         }
     }
+}
+
+/// Writes to the log from now on, and lets the process that has started this one return.
+fn leave_terminal(log: File) {
+    let _ = (rustix::process::setsid(), std::env::set_current_dir("/"), rustix::stdio::dup2_stderr(log));
+    let _ = output::print("mounted\n");
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Failure> {

@@ -131,13 +131,16 @@ fn table(quotas: &[QuotaInfo]) -> Table<7> {
             &of_limit(QuotaKind::Files, |files| files.to_string()),
             &ByteCount(info.trash.bytes),
             &info.inode,
-            &format!("{}/", info.directory),
+            &info.user.as_ref().map_or_else(
+                || format!("{}/", info.directory),
+                |user| format!("{}/ and all else of {user}", info.directory),
+            ),
         ]);
     }
     table
 }
 
-fn byte_limit(text: &str) -> Result<LimitChange, String> {
+pub fn byte_limit(text: &str) -> Result<LimitChange, String> {
     let bytes = (text != "none").then(|| text.parse::<ByteCount>()).transpose().map_err(|error| error.to_string())?;
     Ok(LimitChange::Set(bytes.map(|bytes| bytes.0)))
 }

@@ -20,6 +20,7 @@ use dfs_client::report::{
     FileBlob, FileReport, GroupReport, StatReport, chunk_count, for_each_group, group_text, words,
 };
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{ACCESS_ACL, posix_mode};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
 
 const EXAMPLES: &str = "\
@@ -83,6 +84,7 @@ impl StatArgs {
 
 fn heading(file: &FileInfo) -> String {
     let chunk_size = ByteCount(u64::from(file.chunk_size.bytes()));
+    let acl = if file.extended.0.contains_key(ACCESS_ACL) { ", with an ACL" } else { "" };
     let parts = match chunk_count(file) {
         Some(chunks) => ("chunks", format!("{chunks} of {chunk_size}")),
         None => ("extents", file.extents.to_string()),
@@ -98,7 +100,7 @@ fn heading(file: &FileInfo) -> String {
         ("copies", file.replication.to_string()),
         ("modified", format!("{} UTC", utc(file.attributes.modified))),
         ("changed", format!("{} UTC", utc(file.changed))),
-        ("mode", file.attributes.mode.map_or("-".to_owned(), |mode| mode.to_string())),
+        ("mode", posix_mode(&file.attributes, &file.extended).map_or("-".to_owned(), |mode| format!("{mode}{acl}"))),
     ])
 }
 

@@ -3,6 +3,7 @@
 use super::purge::for_each_deleted;
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::{check_complete, failure_notes};
+use crate::command::moment::{Moment, parse_moment};
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
@@ -17,6 +18,7 @@ use dfs_client::{Client, ClientError, EarlierOperation, NameBytes, Replace, Rest
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::BucketRefusal;
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileTarget, ListEntry, RemovalReason};
 use std::time::Duration;
 
@@ -32,10 +34,15 @@ Examples:
   dfs-cli undelete --id 7@230 --to notes-before   a version that a program has overwritten
   dfs-cli undelete -r photos/2026                 undo the last removal there
   dfs-cli undelete -r photos/2026 --since 2h      undo all removals of the last two hours
+  dfs-cli undelete -r photos/2026 --as-of 2h      also bring back what was overwritten since
 
 Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows delete_grace_ms). They keep their inode numbers.
 
-With -r, the last operation that has removed something there is undone: one command, or what one process has removed in a mount. Directories come back with their permissions. Names that are in use stay as they are. Earlier operations are listed, and --since undoes them too. Running the command again undoes the next earlier one.";
+With -r, the last operation that has removed something there is undone: one command, or what one process has removed in a mount. Directories come back with their permissions. Names that are in use stay as they are. Earlier operations are listed, and --since undoes them too. Running the command again undoes the next earlier one.
+
+--as-of replaces files, and they go to the trash. Files that were created since stay. Writes in place cannot be undone.
+
+In a bucket with versioning, the delete marker is removed, or the older version becomes the current one.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -54,6 +61,9 @@ pub struct UndeleteArgs {
     /// With -r or --prefix: restore everything that was deleted within this time, such as 10min or 2h
     #[arg(long, value_name = "TIME", value_parser = parse_span, conflicts_with_all = ["name", "id"], requires = "many")]
     since: Option<Duration>,
+    /// With -r or --prefix: also undo overwrites, back to a time in UTC such as "2026-11-22 08:30", or an age such as 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["name", "id", "since"], requires = "many")]
+    as_of: Option<Moment>,
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
@@ -92,20 +102,26 @@ impl UndeleteArgs {
         }
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
-            async |_, client| match &self.target {
-                Target { prefix: Some(prefix), .. } => self.restore_all(client, prefix).await,
-                Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
-                _ => for_each(&paths, async |path| self.restore_path(client, path).await).await,
+            async |world, client| {
+                let scope = match (self.as_of, self.since) {
+                    (Some(moment), _) => RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?),
+                    (None, since) => since.map_or(RestoreScope::LastOperation, RestoreScope::Since),
+                };
+                match &self.target {
+                    Target { prefix: Some(prefix), .. } => self.restore_all(client, prefix, scope).await,
+                    Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
+                    _ => for_each(&paths, async |path| self.restore_path(client, path, scope).await).await,
+                }
             },
         )
     }
 
-    async fn restore_path(&self, client: &Client, path: &RemotePath) -> Result<(), Failure> {
+    async fn restore_path(&self, client: &Client, path: &RemotePath, scope: RestoreScope) -> Result<(), Failure> {
         match path.file() {
-            Some(name) if !self.recursive || self.was_file_last(client, name).await? => {
+            Some(name) if !self.recursive || self.as_of.is_none() && self.was_file_last(client, name).await? => {
                 self.restore_name(client, name).await
             }
-            _ if self.recursive => self.restore_all(client, &path.prefix()).await,
+            _ if self.recursive => self.restore_all(client, &path.prefix(), scope).await,
             _ => {
                 Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r"))
             }
@@ -143,15 +159,20 @@ impl UndeleteArgs {
             None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
         let entry = match id {
-            FileTarget::Inode(inode) => tree.link(inode, to, self.overwrite).await,
+            FileTarget::Inode(inode) => match tree.link(inode, to.clone(), self.overwrite).await {
+                // A bucket with versioning takes only new versions.
+                Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {
+                    tree.copy(id, to, self.replace()).await.map(ListEntry::File)
+                }
+                linked => linked,
+            },
             revision => tree.copy(revision, to, self.replace()).await.map(ListEntry::File),
         };
         self.report(&restored(&entry.map_err(explain)?));
         Ok(())
     }
 
-    async fn restore_all(&self, client: &Client, prefix: &NameBytes) -> Result<(), Failure> {
-        let scope = self.since.map_or(RestoreScope::LastOperation, RestoreScope::Since);
+    async fn restore_all(&self, client: &Client, prefix: &NameBytes, scope: RestoreScope) -> Result<(), Failure> {
         let mut failed = failure_notes("not restored");
         let restoration =
             client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text().to_string(), error)).await;
@@ -224,13 +245,16 @@ fn explain(error: ClientError) -> Failure {
 
 /// Describes the result of `-r`. Fails if files with the prefix may be left, or if there were none.
 fn summary(prefix: &NameBytes, restoration: Restoration) -> Result<String, Failure> {
-    let Restoration { files, directories, bytes, blocked, failed, stopped, earlier } = restoration;
+    let Restoration { files, directories, bytes, blocked, newer, failed, stopped, earlier } = restoration;
     let mut restored = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
     if directories > 0 {
         restored += &format!(" and {}", count(directories, "directory", "directories"));
     }
     if blocked > 0 {
         restored += &format!("; skipped {} (name in use)", count(blocked, "file", "files"));
+    }
+    if newer > 0 {
+        restored += &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
     }
     check_complete(&restored, "restored", failed, stopped)?;
     if files + directories > 0 {
@@ -239,6 +263,11 @@ fn summary(prefix: &NameBytes, restoration: Restoration) -> Result<String, Failu
     if blocked > 0 {
         return Err(
             Failure::new(FailureKind::AlreadyExists, restored).hint("restore single files under other names with --to")
+        );
+    }
+    if newer > 0 {
+        return Err(
+            Failure::new(FailureKind::NotFound, restored).hint("`dfs-cli list --deleted` shows what can be restored")
         );
     }
     let which = if earlier.is_empty() { "no deleted file" } else { "no file that was deleted in this time" };

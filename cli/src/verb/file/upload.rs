@@ -35,7 +35,9 @@ Examples:
 
 The file appears once it is durable, and not before. To resume an interrupted upload, run the same command again. With -r, files that are already stored are skipped; if some files fail, the others are still uploaded. Hard links within the directory, named pipes, sockets and device nodes are kept. Sparse files keep their holes.
 
---overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also replaces a file with a directory, and a directory with a file. Standard input gets the owner and the permissions of the file that it replaces.";
+--overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also replaces a file with a directory, and a directory with a file. Standard input gets the owner and the permissions of the file that it replaces.
+
+A pipe does not tell whether the program before it has failed. Half of its output is then stored like a whole one, unless you give --size.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -77,6 +79,9 @@ pub struct UploadArgs {
     /// With --overwrite, replace the file even if standard input is empty
     #[arg(long, requires = "overwrite")]
     allow_empty: bool,
+    /// Store standard input only if it has exactly this size, such as 1048576 or 1MiB
+    #[arg(long, value_name = "SIZE")]
+    size: Option<ByteCount>,
     /// Print one line of JSON per file (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -95,7 +100,8 @@ fn chunk_size(text: &str) -> Result<ChunkSize, String> {
 impl UploadArgs {
     /// Returns the upload that `copy` does: `paths` are the positional arguments.
     pub fn of_copy(paths: Vec<PathBuf>, recursive: bool, overwrite: bool, quiet: bool, cluster: TransferArgs) -> Self {
-        let (file, name, follow, replication, chunk_size, checksum, no_resume, allow_empty, json) = Default::default();
+        let (file, name, follow, replication, chunk_size, checksum, no_resume, allow_empty, size, json) =
+            Default::default();
         let parallel = PARALLEL_DEFAULT as u16;
         UploadArgs {
             paths,
@@ -110,6 +116,7 @@ impl UploadArgs {
             no_resume,
             overwrite,
             allow_empty,
+            size,
             json,
             quiet,
             cluster,
@@ -122,6 +129,11 @@ impl UploadArgs {
             self.name.as_ref(),
             self.recursive,
         )?;
+        if self.size.is_some() && !operands.reads_input() {
+            return Err(
+                Failure::new(FailureKind::Usage, "--size is for standard input").hint("a file tells its size itself")
+            );
+        }
         let cluster = self.cluster.of([&operands.target])?;
         let outcome = runtime::run_with_client(
             |world| cluster.client(world).map_err(|failure| operands.missing_source().unwrap_or(failure)),
@@ -218,8 +230,12 @@ impl UploadArgs {
     ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
         if is_piped(path) {
-            let mut source = open_input(world)?;
-            if self.overwrite && !self.allow_empty && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
+            let mut source = open_input(world)?.with_size(self.size.map(|size| size.0));
+            if self.overwrite
+                && !self.allow_empty
+                && self.size.is_none()
+                && source.is_empty().await.map_err(|cause| input_failure(&cause))?
+            {
                 let message = format!("standard input is empty; {name} is not replaced");
                 return Err(Failure::new(FailureKind::LocalFile, message).hint(
                     "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
@@ -228,7 +244,12 @@ impl UploadArgs {
             }
             // The request has no mode and no owner, so the cluster keeps those of a replaced file.
             let uploaded = client.upload(source, UploadRequest { progress, ..request }).await;
-            return uploaded.map_err(|error| of_upload(error, &name));
+            return uploaded.map_err(|error| match error {
+                ClientError::SourceSize { .. } => {
+                    of_upload(error, &name).hint("nothing was stored; check the command before the pipe")
+                }
+                error => of_upload(error, &name),
+            });
         }
         let source = open(world, path).await?;
         let size = source.size();

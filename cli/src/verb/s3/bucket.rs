@@ -32,6 +32,12 @@ Example:
 
 You need `manage` on the directory. Its files become objects and stay as they are. The owner gets all rights on it.";
 
+const SET_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 bucket set photos --owner bob
+
+The new owner gets all rights, and the bucket counts for its quota. The former owner loses its grant on the bucket.";
+
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 bucket remove images
@@ -60,7 +66,18 @@ enum BucketVerb {
     /// Make an existing top-level directory a bucket
     #[command(after_help = ADOPT_EXAMPLES)]
     Adopt(NewBucketArgs),
-    /// List your buckets; an administrator gets all
+    /// Give a bucket to another user; only for administrators
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// Name of the bucket
+        name: BucketName,
+        /// User who owns the bucket from now on
+        #[arg(long, value_name = "NAME", value_parser = principal_name)]
+        owner: String,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// List the buckets in which you have a grant; an administrator gets all
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli s3 bucket list")]
     List {
         /// Print JSON (described in docs/JSON.md)
@@ -97,6 +114,7 @@ impl BucketArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (BucketVerb::Create { bucket: NewBucketArgs { cluster, .. }, .. }
         | BucketVerb::Adopt(NewBucketArgs { cluster, .. })
+        | BucketVerb::Set { cluster, .. }
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
         run_with_client(
@@ -106,6 +124,11 @@ impl BucketArgs {
                     create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() }).await
                 }
                 BucketVerb::Adopt(bucket) => create(client, CreateBucket { adopts: true, ..bucket.request() }).await,
+                BucketVerb::Set { name, owner, .. } => {
+                    client.buckets().set_owner(client.buckets().find(name).await?.info.directory, owner).await?;
+                    note(format_args!("{name} is now a bucket of {owner}"));
+                    Ok(())
+                }
                 BucketVerb::List { json, .. } => list(client, *json).await,
                 BucketVerb::Remove { name, keep_files, .. } => remove(client, name, *keep_files).await,
             },
@@ -151,7 +174,10 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
         )
         .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
     }
-    client.buckets().remove(bucket.directory, keeps_files).await?;
+    if let Err(error) = client.buckets().remove(bucket.directory, keeps_files).await {
+        let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
+        return Err(explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text)));
+    }
     note(format_args!("removed the bucket {name}{}", if keeps_files { "; its directory stays" } else { "" }));
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The fields that each type of event has for programs.
 
+use crate::report::UserSettingsReport;
 use crate::report::access::right_words;
 use dfs_core::id::NodeName;
 use dfs_core::liveness::HealthCause;
@@ -331,6 +332,24 @@ pub enum EventDetails {
         /// The number of buckets.
         buckets: u32,
     },
+    /// An administrator changed the settings of a user. The kind is `access`.
+    UserChanged {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// All settings after the change.
+        settings: UserSettingsReport,
+    },
+    /// An administrator gave a bucket to another user. The kind is `bucket`.
+    BucketOwnerSet {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the bucket.
+        bucket: String,
+        /// The name of the new owner.
+        owner: String,
+    },
     /// An administrator gave up a file, version or other keeper whose bytes are lost. The kind is `redundancy`.
     KeeperGivenUp {
         /// The name of the administrator.
@@ -474,6 +493,12 @@ impl From<&Decision> for EventDetails {
                 EventDetails::BucketCreated { by, bucket: place.to_string(), owner }
             }
             Decision::BucketRemoved { by, place } => EventDetails::BucketRemoved { by, bucket: place.to_string() },
+            Decision::BucketOwnerSet { by, place, owner } => {
+                EventDetails::BucketOwnerSet { by, bucket: place.to_string(), owner }
+            }
+            Decision::UserChanged { by, user, settings } => {
+                EventDetails::UserChanged { by, user, settings: settings.into() }
+            }
             Decision::BucketLimitSet { by, user, buckets } => EventDetails::BucketLimitSet { by, user, buckets },
             Decision::Invited { by, invitation, role, uses } => {
                 EventDetails::Invited { by, invitation: invitation.to_string(), role: role.to_string(), uses }

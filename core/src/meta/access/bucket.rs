@@ -7,20 +7,23 @@ use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::allotment;
 use crate::meta::commit::multipart;
 use crate::meta::inode::requester::NOBODY;
-use crate::meta::inode::{bucket, inodes, mark};
+use crate::meta::inode::{account, bucket, grants, inodes, mark, retention};
 use crate::meta::record::{EntryTarget, Resource};
-use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, MULTIPARTS, OWNED_BUCKETS, Transaction, USERS};
+use crate::meta::state::{
+    BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS, Transaction, USERS,
+};
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, former_name};
 use crate::model::{
-    ANONYMOUS, BucketInfo, BucketRefusal, CreateBucket, EVERYONE, FileTarget, Locking, MakeDirectory, MultipartId,
-    Principal, RemoveBucket, RemoveDirectory, Right, Rights, Versioning,
+    ANONYMOUS, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, CreateBucket, EVERYONE, FileTarget, Locking,
+    MakeDirectory, MultipartId, Principal, RemoveBucket, RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{BucketDetails, FindBucket, FoundBucket, ListBuckets, ShowBucket};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// Creates a bucket, or makes one of an existing directory.
 pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<BucketInfo, MetadataError> {
@@ -40,13 +43,15 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
     if tx.has(Behaviour::ReservedNames) && !tx.request.is_privileged {
         reserved_name::check_bucket(&tx.state, request, &tx.request.user)?;
     }
-    let limit = USERS.get(&tx.state, owner.clone())?.unwrap_or_default().buckets_max;
+    let user = USERS.get(&tx.state, owner.clone())?.unwrap_or_default();
+    let limit = user.buckets_max;
     if !tx.request.is_privileged && allotment::of_caller(tx, Resource::Buckets)? >= limit.into() {
         return Err(BucketRefusal::TooManyBuckets { user: owner, limit }.into());
     } else if owner != tx.request.user {
         user::existing(&tx.state, &owner)?;
     }
-    let make = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
+    let mut make = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
+    make.attributes.owner = user.settings.owner;
     let directory = present.map_or_else(|| directory::make(tx, &make).map(|made| made.inode), Ok)?;
     mark::change(tx, directory, |marks| marks.is_bucket = true)?;
     let (name, created) = (request.name.clone(), tx.request.time);
@@ -54,13 +59,47 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
     let owner = (Principal::User(bucket.owner.clone()), Rights::ALL);
     bucket_setting::add_grants(tx, directory, request.acl.clone().into_iter().chain([owner]).collect())?;
     if request.has_locking {
+        retention::permit(tx, &bucket)?;
         bucket_setting::set_versioning(tx, &mut bucket, Versioning::Enabled)?;
         bucket.locking = Some(Locking::default());
     }
-    tx.put(BUCKETS, directory, &bucket);
-    names_of(&bucket).into_iter().for_each(|name| tx.put(OWNED_BUCKETS, name, &directory));
-    allotment::add(tx, &bucket.owner, Resource::Buckets, 1)?;
+    register(tx, &bucket)?;
     Ok(bucket)
+}
+
+/// Gives a bucket to another user.
+pub fn set_owner(tx: &mut Transaction<'_>, request: &SetBucketOwner) -> Result<BucketInfo, MetadataError> {
+    let (id, old) = (request.bucket, bucket::existing(&tx.state, request.bucket)?);
+    let lock_days = user::existing(&tx.state, &request.owner)?.settings.lock_days;
+    let new = BucketInfo { owner: request.owner.clone(), ..old.clone() };
+    if new == old {
+        return Ok(new);
+    }
+    unregister(tx, &old)?;
+    register(tx, &new)?;
+    if LOCK_LIMITS.contains(&tx.state, id)? {
+        tx.put(LOCK_LIMITS, id, &lock_days.into());
+    }
+    let mut acl = bucket_setting::acl(&tx.state, id, &tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default())?;
+    acl.remove(&Principal::User(old.owner));
+    bucket_setting::change(tx, &ChangeBucket { bucket: id, change: BucketChange::Acl(acl) })?;
+    Ok(new)
+}
+
+/// Writes a bucket, and counts it for its owner.
+fn register(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateError> {
+    tx.put(BUCKETS, bucket.directory, bucket);
+    names_of(bucket).into_iter().for_each(|name| tx.put(OWNED_BUCKETS, name, &bucket.directory));
+    allotment::add(tx, &bucket.owner, Resource::Buckets, 1)?;
+    account::update(tx, &bucket.owner)
+}
+
+/// Undoes [`register`].
+fn unregister(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateError> {
+    tx.delete(BUCKETS, bucket.directory);
+    names_of(bucket).into_iter().for_each(|name| tx.delete(OWNED_BUCKETS, name));
+    allotment::add(tx, &bucket.owner, Resource::Buckets, -1)?;
+    account::update(tx, &bucket.owner)
 }
 
 /// Removes a bucket, and its directory unless that keeps its files.
@@ -81,10 +120,11 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     bucket_setting::withdraw_policy(tx, id)?;
     mark::change(tx, id, |marks| marks.is_bucket = false)?;
     tx.counters.versioned_buckets -= u64::from(bucket.versioning != Versioning::Off);
-    tx.delete(BUCKETS, id);
     tx.delete(BUCKET_SETTINGS, id);
-    names_of(&bucket).into_iter().for_each(|name| tx.delete(OWNED_BUCKETS, name));
-    allotment::add(tx, &bucket.owner, Resource::Buckets, -1)?;
+    if LOCK_LIMITS.contains(&tx.state, id)? {
+        tx.delete(LOCK_LIMITS, id);
+    }
+    unregister(tx, &bucket)?;
     if request.keeps_files {
         return Ok(());
     }
@@ -154,9 +194,12 @@ impl Access<'_> {
         public.retain(
             |principal, _| matches!(principal, Principal::Group(group) if group == ANONYMOUS || group == EVERYONE),
         );
+        let rights = self.requester.in_directory(self.view, id)?;
+        let has_grant_below = !rights.has(Right::List) && !self.own_ways()?.through(id).is_empty();
         Ok(FoundBucket {
             info: BUCKETS.referred(self.view, id)?,
-            rights: self.requester.in_directory(self.view, id)?,
+            rights,
+            has_grant_below: has_grant_below.into(),
             cors,
             public,
         })
@@ -173,15 +216,25 @@ impl Access<'_> {
         Ok(BucketDetails { info, settings: record.settings, acl })
     }
 
-    /// Returns one page of the buckets of the caller.
+    /// Returns one page of the buckets that the caller owns, or in which it has a grant. Public buckets of others are not listed.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_buckets(&self, request: &ListBuckets) -> Result<Vec<BucketInfo>, MetadataError> {
-        let owner = if self.requester.is_privileged { "" } else { self.user() };
+        let on_root = grants::on(self.view, InodeId::ROOT)?.0;
+        let sees_all = self.requester.is_privileged || on_root.keys().any(|principal| self.is_own(principal));
+        let owner = if sees_all { "" } else { self.user() };
         let key = |name: &str| (owner.to_owned(), name.to_owned());
         let owned = OWNED_BUCKETS.range(key("")..key("~")).after_key(request.after.as_deref().map(key));
-        let buckets = owned.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| BUCKETS.referred(self.view, id));
-        Ok(buckets.collect::<Result<_, StateError>>()?)
+        let mut ids: BTreeSet<InodeId> = owned.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
+        if !sees_all {
+            ids.extend(self.own_ways()?.through(InodeId::ROOT).into_values());
+        }
+        let buckets = ids.into_iter().filter_map(|id| BUCKETS.get(self.view, id).transpose());
+        let mut buckets: Vec<BucketInfo> = buckets.collect::<Result<_, StateError>>()?;
+        buckets.retain(|bucket| Some(bucket.name.as_str()) > request.after.as_deref());
+        buckets.sort_by(|first, second| first.name.cmp(&second.name));
+        buckets.truncate(LIST_PAGE_MAX);
+        Ok(buckets)
     }
 }

@@ -4,21 +4,22 @@
 
 use super::{grant, user};
 use crate::encoding;
+use crate::format::Behaviour;
 use crate::id::InodeId;
-use crate::limit::{BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX};
-use crate::meta::inode::{bucket, grants, inodes, mark, usage};
+use crate::limit::{
+    BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX, RETENTION_DAYS_MAX,
+};
+use crate::meta::cluster::revocation;
+use crate::meta::inode::{bucket, grants, inodes, mark, retention, usage};
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::directory;
 use crate::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant, ChangedGrants,
-    FilePath, FileTarget, MakeDirectory, Parents, PolicyGrant, Principal, Rights, Versioning,
+    FilePath, FileTarget, MakeDirectory, Parents, PolicyGrant, Principal, Revoked, Rights, Versioning,
 };
 use crate::refusal::Refusal;
-
-/// The longest default retention, as in Amazon S3: 100 years.
-const RETENTION_DAYS_MAX: u64 = 36_525;
 
 /// Changes one setting of a bucket.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<ChangedGrants, MetadataError> {
@@ -33,6 +34,10 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<Change
             if locking.default.is_some_and(|(_, period)| !(1..=RETENTION_DAYS_MAX).contains(&period.days())) {
                 return Err(Refusal::Malformed.into());
             }
+            if bucket.locking.is_none() {
+                retention::permit(tx, &bucket)?;
+            }
+            retention::check_days(tx, &bucket, locking.default.map_or(0, |(_, period)| period.days()))?;
             bucket.locking = Some(locking);
         }
         BucketChange::Lifecycle(rules) => record.settings.lifecycle = rules,
@@ -40,7 +45,12 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<Change
         BucketChange::Tags(tags) => record.settings.tags = tags,
         BucketChange::Acl(mut acl) => {
             let (mut granted, below) = record.granted.into_iter().partition::<Vec<_>, _>(|it| it.directory == id);
-            acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
+            let is_removed = revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
+            if is_removed && tx.has(Behaviour::UserSettings) {
+                acl.remove(&Principal::User(bucket.owner.clone()));
+            } else {
+                acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
+            }
             editor.replace(tx, id, acl)?;
             granted.iter_mut().try_for_each(|rights| editor.grant(tx, rights))?;
             record.granted = [granted, below].concat();

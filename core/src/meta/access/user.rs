@@ -2,23 +2,36 @@
 
 use super::{Access, reserved_name};
 use crate::format::Behaviour;
-use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, USER_GROUPS_MAX};
+use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
 use crate::meta::cluster::{access_key, revocation};
-use crate::meta::inode::grants;
+use crate::meta::inode::{account, grants};
 use crate::meta::record::UserRecord;
-use crate::meta::state::{Transaction, USERS};
+use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, PageBudget, StateReader};
+use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
-    ANONYMOUS, AddUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal, Quota, RemoveUser, Revoked,
-    Rights, SetBucketLimit, SetMembership, SetNote, SetQuota,
+    ANONYMOUS, AddUser, ChangeUser, ChangedUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal,
+    Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 
+/// The permissions of a new home that has an owner.
+const HOME_MODE: u32 = 0o700;
+
 /// Adds a user with its home directory, and returns that.
 pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
+    set_up(tx, &SetUpUser { user: request.clone(), settings: UserSettings::default() })
+}
+
+/// Like [`add`], with settings.
+pub fn set_up(
+    tx: &mut Transaction<'_>,
+    SetUpUser { user: request, settings }: &SetUpUser,
+) -> Result<Option<EventPlace>, MetadataError> {
     let AddUser { name, home } = request;
+    check_settings(settings)?;
     check_usable(&tx.state, name)?;
     if USERS.contains(&tx.state, name.clone())? {
         return Err(Refusal::UserExists { user: name.clone() }.into());
@@ -26,15 +39,52 @@ pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPl
     if tx.has(Behaviour::ReservedNames) {
         reserved_name::check_home(&tx.state, request)?;
     }
-    tx.put(USERS, name.clone(), &UserRecord::default());
+    let record = UserRecord { settings: (*settings).into(), ..UserRecord::default() };
+    tx.put(USERS, name.clone(), &record);
     let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };
-    let make = MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
+    let mut make = MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
+    if settings.owner.is_some() && matches!(path::look(&tx.state, &make.path)?, NameLookup::Free(_)) {
+        (make.attributes.owner, make.attributes.mode) = (settings.owner, Some(HOME_MODE.into()));
+    }
     let home = directory::make(tx, &make)?.inode;
     if quota != Quota::default() {
         quota::set(tx, &SetQuota { target: FileTarget::Inode(home), change: quota.into() })?;
     }
     grants::set(tx, home, &Principal::User(name.clone()), Rights::ALL)?;
+    if tx.has(Behaviour::UserSettings) {
+        tx.put(USERS, name.clone(), &UserRecord { home: Some(home).into(), ..record });
+        account::update(tx, name)?;
+    }
     Ok(Some(EventPlace::new(home, make.path.name.as_bytes())))
+}
+
+/// Changes the settings of a user.
+pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedUser, MetadataError> {
+    let ChangeUser { ref name, owner, quota, lock_days, is_disabled, home } = *request;
+    let record = existing(&tx.state, name)?;
+    let before = *record.settings;
+    let after = UserSettings {
+        owner: owner.unwrap_or(before.owner),
+        quota: before.quota.changed(quota),
+        lock_days: lock_days.unwrap_or(before.lock_days),
+        is_disabled: is_disabled.unwrap_or(before.is_disabled),
+    };
+    check_settings(&after)?;
+    home.into_iter().try_for_each(|home| path::check_start(&tx.state, home))?;
+    tx.put(USERS, name.clone(), &UserRecord { settings: after.into(), home: home.or(*record.home).into(), ..record });
+    account::update(tx, name)?;
+    if let Some(days) = lock_days {
+        for bucket in account::buckets(&tx.state, name)? {
+            if LOCK_LIMITS.contains(&tx.state, bucket)? {
+                tx.put(LOCK_LIMITS, bucket, &days.into());
+            }
+        }
+    }
+    Ok(ChangedUser { before, after })
+}
+
+fn check_settings(settings: &UserSettings) -> Result<(), Refusal> {
+    if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
 /// Revokes the name of a user, and deletes its record and its access keys. Its grants can stay, because nobody can use the name again.
@@ -111,7 +161,8 @@ pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord,
 }
 
 fn info(name: String, record: UserRecord) -> UserInfo {
-    UserInfo { name, groups: record.groups.into_iter().collect(), buckets_max: record.buckets_max }
+    let UserRecord { groups, buckets_max, settings, home, .. } = record;
+    UserInfo { name, groups: groups.into_iter().collect(), buckets_max, settings, home }
 }
 
 impl Access<'_> {

@@ -6,7 +6,7 @@ use crate::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER
 use crate::meta::inode::{grants, inodes};
 use crate::meta::record::Link;
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{EVERYONE, FileTarget, Principal, Right};
+use crate::model::{ANONYMOUS, EVERYONE, FileTarget, Principal, Right};
 use crate::name::NameBytes;
 use std::collections::BTreeMap;
 
@@ -72,12 +72,25 @@ impl Access<'_> {
     /// Finds the ways to the grants of the caller, with a limited number of reads. Its own grants come first, and those to
     /// everyone last. Anybody can give it grants, so each author has a limit of its own, and cannot hide those of others.
     pub(super) fn ways(&self) -> Result<Ways, StateError> {
+        self.ways_of(|principal| self.requester.is(principal))
+    }
+
+    /// Like [`Access::ways`], without the grants to the public.
+    pub(super) fn own_ways(&self) -> Result<Ways, StateError> {
+        self.ways_of(|principal| self.is_own(principal))
+    }
+
+    /// Returns true if a grant to `principal` applies to the caller, and not to everybody.
+    pub(super) fn is_own(&self, principal: &Principal) -> bool {
+        let is_public = matches!(principal, Principal::Group(group) if group == EVERYONE || group == ANONYMOUS);
+        !is_public && self.requester.is(principal)
+    }
+
+    fn ways_of(&self, counts: impl Fn(&Principal) -> bool) -> Result<Ways, StateError> {
         let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
         let groups = groups.map(|group| Principal::Group(group.to_owned()));
         let (mut ways, mut all_reads, mut read_for) = (Ways::default(), 0, BTreeMap::<String, (usize, usize)>::new());
-        for principal in
-            [Principal::User(self.requester.user.clone())].into_iter().chain(groups).filter(|it| self.requester.is(it))
-        {
+        for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups).filter(counts) {
             let mut granted = grants::by_author(&principal, None);
             while let Some(((_, author, directory), rights)) = granted.next(self.view)?
                 && (author.is_empty() || all_reads < WAY_READS_MAX)

@@ -1,9 +1,11 @@
 //! Decides whether an upload gets storage nodes, by the quotas above its target and the limits of its user.
 
 use super::upload;
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
 use crate::meta::blob::charge;
+use crate::meta::cluster::upgrade;
 use crate::meta::inode::{inodes, mark, quota};
 use crate::meta::record::{Amount, InodePlace, MarkedDirectories};
 use crate::meta::state::Transaction;
@@ -29,7 +31,14 @@ impl ChargedTarget {
             Ok::<_, MetadataError>(ChargedTarget { marked: mark::of_inode(view, id, &file)?, credit })
         };
         match target {
-            UploadTarget::Inode(id) => of_file(*id),
+            UploadTarget::Inode(id) => {
+                let mut target = of_file(*id)?;
+                // Bytes that overwrite others need no room, whatever further uploads have reserved. The commit decides.
+                if target.credit.bytes > 0 && upgrade::format_level(view)?.has(Behaviour::ChargesData) {
+                    target.credit.bytes += i128::from(quota::lowest_bytes(view, &target.marked)?.unwrap_or(0));
+                }
+                Ok(target)
+            }
             UploadTarget::Nameless(directory) => {
                 let (directory, record) = inodes::directory_or_root(view, *directory)?;
                 Ok(ChargedTarget { marked: mark::of_inode(view, directory, &record)?, credit: Amount::default() })
@@ -44,7 +53,9 @@ impl ChargedTarget {
                 let (directory, present) = path::occupant(view, path)?;
                 let present = present.map(|file| inodes::referred(view, file)).transpose()?;
                 // A file with other names keeps its bytes.
-                let credit = present.map(|file| Amount::file(if file.links() == 1 { file.stored_bytes() } else { 0 }));
+                let credit = present.map(|file| {
+                    Amount::file(if file.links() == 1 { file.stored_bytes() - file.unused_bytes() } else { 0 })
+                });
                 Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: credit.unwrap_or_default() })
             }
         }

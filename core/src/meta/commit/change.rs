@@ -7,7 +7,7 @@ use super::{multipart, small_file, upload};
 use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
-use crate::meta::inode::{bucket, description, inodes, quota, version};
+use crate::meta::inode::{bucket, description, facts, inodes, quota, version};
 use crate::meta::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::meta::session::claim;
 use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
@@ -130,7 +130,11 @@ fn edit(
     let body = version::set(tx, id, Some(&old), (version, *redundancy), is_overwritten)?;
     let previous = Some(Revision { inode: id, commit: current.commit });
     let before = current.totals();
-    let mut record = InodeRecord { attributes: commit.attributes.apply(old.attributes), body, ..old };
+    let mut record = InodeRecord { body, ..old };
+    facts::change(tx, &mut record, commit.attributes);
+    if record.version().map(|version| version.commit) != previous.map(|previous| previous.commit) {
+        facts::drop_outdated(tx, &mut record.extended);
+    }
     if commit.mode != CommitMode::Merge {
         record.touch(tx.request.time);
     }

@@ -3,17 +3,18 @@
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
 use super::new_file::{self, NewFile, NewPlace};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX};
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{bucket, extent, extent_removal, inodes, kept_index, mark, retention, usage};
-use crate::meta::record::{ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
+use crate::meta::inode::{bucket, extent, extent_removal, facts, inodes, kept_index, mark, retention, usage};
+use crate::meta::record::{Amount, ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
 use crate::meta::state::{ENDED_MULTIPARTS, INODES, MULTIPARTS, PARTS, QuotaAllowance, Transaction, VERSION_PARTS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{object, path, versioning};
 use crate::model::{
     AbortMultipart, BucketRefusal, CommitTarget, Committed, CompleteMultipart, CreateMultipart, Expect, FileAttributes,
-    Multipart, MultipartId, NewObject, NewPart, ObjectProperties, PartInfo, StoredObject,
+    Multipart, MultipartId, NewObject, NewPart, ObjectKey, ObjectProperties, PartInfo, StoredObject,
 };
 use crate::name::NameBytes;
 use crate::range::FileSpan;
@@ -36,7 +37,7 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateMultipart) -> Result<Mul
     if key.is_directory {
         return Err(Refusal::NameConflict.into());
     }
-    new_file::checked_attributes(&properties.extended)?;
+    facts::check_size(tx, &properties.extended)?;
     retention::start(tx, &mut ObjectRecord::default(), Some(&bucket), properties.lock)?;
     bucket.name.directory().join(key.name.as_bytes()).map_err(|_| Refusal::NameTooLong)?;
     let marked = mark::above(&tx.state, path::occupant(&tx.state, &key.path())?.0)?;
@@ -66,9 +67,23 @@ pub fn store_part(
     let created =
         NewFile { digests: part.digests.as_ref(), properties: Some(&properties), ..file }.create(tx, content)?;
     tx.put(PARTS, row, &created.id);
+    if tx.has(Behaviour::ChargesData) {
+        credit_replaced(tx, &part.upload.key)?;
+    }
     kept_index::add(tx, created.id, &KeptAs::part(part.upload.key.bucket, part.upload.key.text(), row));
     let PartInfo { digests, modified, .. } = read_part(&tx.state, part.number, created.id)?.0;
     Ok(Committed { object: Some(StoredObject { version: None, digests, modified }), ..created.committed(None)? })
+}
+
+/// Lets the parts exceed a quota by the size of the object that they replace, unless the bucket will keep that.
+fn credit_replaced(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), MetadataError> {
+    let bucket = bucket::existing(&tx.state, key.bucket)?;
+    let replaced = object::current(&tx.state, key)?.and_then(|found| found.inode).map(|(_, file)| file);
+    if let Some(file) = replaced.filter(|file| file.links() == 1 && !versioning::keeps(&bucket, file)) {
+        tx.usage.credit = Amount::file(file.stored_bytes() - file.unused_bytes());
+        tx.usage.allowance = QuotaAllowance::Credited;
+    }
+    Ok(())
 }
 
 /// Describes the part that the file `id` is, and returns its bytes.

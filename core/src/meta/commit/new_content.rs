@@ -91,11 +91,15 @@ impl<'c> NewContent<'c> {
         NewContent { added, ..self }
     }
 
-    /// Returns the digests of the base, if the commit copies exactly the bytes that they are of.
-    fn copied_digests(&self, base: Option<&FoundVersion>) -> Option<Digests> {
+    /// Returns true if the commit copies exactly the bytes of its base.
+    pub fn is_whole_copy(&self, base: &FoundVersion) -> bool {
         let is_in_place = |range: &EditedRange| range.source == RangeSource::Base(range.span.offset);
-        let base = base.filter(|base| base.undone.is_none() && base.version.size == self.commit.size)?;
-        base.version.object.as_ref().filter(|_| self.commit.ranges.iter().all(is_in_place))?.digests.clone()
+        base.undone.is_none() && base.version.size == self.commit.size && self.commit.ranges.iter().all(is_in_place)
+    }
+
+    /// Returns the digests of the base, if they are also those of the result.
+    fn copied_digests(&self, base: Option<&FoundVersion>) -> Option<Digests> {
+        base.filter(|base| self.is_whole_copy(base))?.version.object.as_ref()?.digests.clone()
     }
 
     /// Returns the number of copies of the upload, if there is one.

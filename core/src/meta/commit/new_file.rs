@@ -2,8 +2,9 @@
 
 use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
-use crate::id::InodeId;
-use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
+use crate::format::Behaviour;
+use crate::id::{InodeId, Revision};
+use crate::meta::inode::facts::{self, Facts, Origin};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{bucket, description, inodes, mark, quota, reservation, retention, trash, version};
@@ -15,15 +16,15 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
 use crate::model::{
-    BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, MultipartId,
-    NewInode, NewObject, ObjectProperties, RemovalReason, Right,
+    BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType,
+    MultipartId, NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
 };
 use crate::name::FileName;
 use crate::quorum::Redundancy;
 use crate::range::FileSpan;
 use crate::refusal::Refusal;
 
-/// The permissions of a new object.
+/// The permissions of a new object whose directory has none.
 const OBJECT_MODE: u32 = 0o644;
 /// The largest checksum is a SHA-256.
 const CHECKSUM_BYTES_MAX: usize = 32;
@@ -76,45 +77,82 @@ impl<'c> NewFile<'c> {
     }
 
     pub fn create(self, tx: &mut Transaction<'_>, content: &NewContent<'_>) -> Result<CreatedFile, MetadataError> {
-        let (commit, base, directory) = (content.commit, content.base(tx)?, self.directory);
+        let (base, directory) = (content.base(tx)?, self.directory);
         let is_listed = !matches!(self.place, NewPlace::Nameless);
         let redundancy = Redundancy::Copies(copies(tx, content, base.as_ref(), &self.inode, directory, is_listed)?);
         let id = reservation::use_id(tx, self.inode.id)?;
         let NewVersion { mut version, crowded } = content.replace(tx, (id, redundancy), base.as_ref())?;
         let mut object = ObjectRecord { upload: self.upload, ..*version.object.take().unwrap_or_default() };
         object.digests = self.digests.map(checked).transpose()?.or(object.digests);
-        let mut attributes = commit.attributes.apply(self.inode.attributes);
+        let (stated, origin) = self.stated_facts(tx, content, base.as_ref())?;
+        let file_type = stated.attributes.file_type;
         let marked =
             |tx: &Transaction<'_>| mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?);
-        let place = match self.place {
+        let (place, mut facts) = match self.place {
             NewPlace::Nameless => {
                 let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), marked(tx)?);
-                InodePlace::Trash(trash::add(tx, Retention::Brief, &item))
+                (
+                    InodePlace::Trash(trash::add(tx, Retention::Brief, &item)),
+                    stated.complete(tx, origin, directory, None)?,
+                )
             }
-            NewPlace::Part => InodePlace::Kept(marked(tx)?),
+            NewPlace::Part => (InodePlace::Kept(marked(tx)?), stated),
             NewPlace::Name(path, replaced) => {
-                if let Some(replaced) = replaced {
-                    let link = Link { directory, component: path.name.base().into() };
-                    let old =
-                        removal::unlink(tx, &link, EntryTarget::File(replaced), RemovalReason::Replaced, path.parents)?;
-                    attributes = inherit(attributes, old.attributes);
-                }
+                let link = Link { directory, component: path.name.base().into() };
+                let unlink =
+                    |id| removal::unlink(tx, &link, EntryTarget::File(id), RemovalReason::Replaced, path.parents);
+                let replaced = replaced.map(unlink).transpose()?;
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
-                self.begin_version(tx, &first, attributes, &mut object)?;
-                InodePlace::Linked { first, count: 1 }
+                self.begin_version(tx, &first, file_type, &mut object)?;
+                let facts = stated.complete(tx, origin, first.directory, replaced.as_ref())?;
+                (InodePlace::Linked { first, count: 1 }, facts)
             }
         };
         version.object = (object != ObjectRecord::default()).then(|| Box::new(object));
-        let extended = match (self.properties, commit.base) {
-            (Some(properties), _) => checked_attributes(&properties.extended)?,
-            (None, Some(base)) => tx.get(INODES, base.inode)?.map(|source| source.extended).unwrap_or_default(),
-            (None, None) => ExtendedAttributes::default(),
-        };
+        facts::check_size(tx, &facts.extended)?;
+        if self.properties.is_some() && matches!(self.place, NewPlace::Name(..)) {
+            facts.attributes.mode.get_or_insert(OBJECT_MODE.into());
+        }
         let body = version::set(tx, id, None, (version, redundancy), false)?;
-        let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body };
+        let Facts { attributes, extended } = facts;
+        let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body, named: None.into() };
         inodes::put(tx, id, &record)?;
         check_nameless(tx, id, &record)?;
         Ok(CreatedFile { id, record, crowded })
+    }
+
+    /// Returns the facts that the file has from its request and from its base.
+    fn stated_facts(
+        &self,
+        tx: &Transaction<'_>,
+        content: &NewContent<'_>,
+        base: Option<&FoundVersion>,
+    ) -> Result<(Facts, Origin), MetadataError> {
+        let (commit, is_whole) = (content.commit, base.is_some_and(|base| content.is_whole_copy(base)));
+        let mut facts = Facts::stated(commit.attributes.apply(self.inode.attributes));
+        // An object has the facts of its base only if it has all its bytes.
+        let is_copy = self.properties.is_none()
+            || is_whole && matches!(self.place, NewPlace::Name(..)) && tx.has(Behaviour::CommonFacts);
+        let source = commit.base.filter(|_| is_copy).map(|base| facts_of(tx, base)).transpose()?.flatten();
+        let origin = if source.is_some() { Origin::Copy } else { Origin::File };
+        match (self.properties, source) {
+            (None, None) => {}
+            (None, Some(source)) => {
+                facts.extended = source.extended;
+                if !is_whole {
+                    facts::drop_outdated(tx, &mut facts.extended);
+                }
+            }
+            (Some(properties), source) => {
+                if let Some(Facts { attributes, mut extended }) = source {
+                    (facts.attributes.mode, facts.attributes.owner) = (attributes.mode, attributes.owner);
+                    extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
+                    facts.extended = extended;
+                }
+                facts.extended.0.extend(properties.extended.0.clone());
+            }
+        }
+        Ok((facts, origin))
     }
 
     /// Makes the file the latest version of its key, with its lock, if its name is in a bucket with versioning.
@@ -122,16 +160,25 @@ impl<'c> NewFile<'c> {
         &self,
         tx: &mut Transaction<'_>,
         link: &Link,
-        attributes: FileAttributes,
+        file_type: FileType,
         object: &mut ObjectRecord,
     ) -> Result<(), MetadataError> {
         let bucket = bucket::versioned_above(tx, link.directory)?;
         if let Some(bucket) = &bucket {
-            let key = versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, attributes.file_type);
+            let key = versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
             object.has_id = versioning::begin(tx, bucket, &key.ok_or(BucketRefusal::Sealed)?)?;
         }
         retention::start(tx, object, bucket.as_ref(), self.properties.map(|it| it.lock).unwrap_or_default())
     }
+}
+
+/// Returns the facts that a file had with a revision, or else those that it has now.
+fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, MetadataError> {
+    let file = tx.get(INODES, revision.inode)?;
+    let is_current = file.as_ref().and_then(InodeRecord::version).is_some_and(|it| it.commit == revision.commit);
+    let old = if is_current { None } else { version::find_old(&tx.state, Some(tx.counters.time), revision)? };
+    let then = old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
+    Ok(then.or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
 }
 
 /// Creates an object. `upload` is as in [`NewFile`].
@@ -144,37 +191,26 @@ pub fn create_object(
     let (bucket, path) = (bucket::existing(&tx.state, key.bucket)?, key.path());
     object::check_write(&tx.state, key, condition)?;
     let (directory, replaced) = path::occupant(&tx.state, &path)?;
-    let owner = inodes::referred(&tx.state, key.bucket)?.attributes.owner;
-    let inode = FileAttributes { mode: Some(OBJECT_MODE.into()), owner, ..tx.request.time.into() }.into();
+    let mut attributes = FileAttributes::from(tx.request.time);
+    if !tx.has(Behaviour::CommonFacts) {
+        attributes.mode = Some(OBJECT_MODE.into());
+        attributes.owner = inodes::referred(&tx.state, key.bucket)?.attributes.owner;
+    }
+    let inode = attributes.into();
     let (place, digests, properties) = (NewPlace::Name(&path, replaced), digests.as_ref(), Some(properties));
     let created = NewFile { inode, directory, place, digests, properties, upload }.create(tx, content)?;
-    let stored = FoundObject { is_latest: true, row: None, inode: Some((created.id, created.record.clone())) }
-        .stored(&bucket)?;
+    let stored =
+        FoundObject { is_latest: true, row: None, inode: Some((created.id, created.record.clone())), moved: None }
+            .stored(&bucket)?;
     let committed = created.committed(Some(&key.name))?;
     // The caller has sent them, and the result is kept for its retries.
     let file = FileInfo { extended: ExtendedAttributes::default(), ..committed.file };
     Ok(Committed { file, object: Some(stored), ..committed })
 }
 
-/// Returns extended attributes that a client has sent, unless they are too large.
-pub fn checked_attributes(extended: &ExtendedAttributes) -> Result<ExtendedAttributes, Refusal> {
-    if extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX { Ok(extended.clone()) } else { Err(Refusal::TooLarge) }
-}
-
 fn checked(digests: &Digests) -> Result<Digests, Refusal> {
     let is_short = digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
     if is_short { Ok(digests.clone()) } else { Err(Refusal::Malformed) }
-}
-
-/// Gives a file without permissions or an owner those of the file that it replaces.
-fn inherit(new: FileAttributes, old: FileAttributes) -> FileAttributes {
-    if old.file_type != new.file_type {
-        return new;
-    }
-    // As after a write, other bytes do not run with the rights of the old owner.
-    let lends_rights = new.mode.is_none() || new.owner.is_none() && old.owner.is_some();
-    let mode = new.mode.or(old.mode).map(|mode| if lends_rights { mode.without_set_id() } else { mode });
-    FileAttributes { mode, owner: new.owner.or(old.owner), ..new }
 }
 
 /// Fails if a file is in the trash, and would not fit into its quotas. The trash does not count against them, so a file could

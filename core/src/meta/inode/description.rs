@@ -92,14 +92,20 @@ pub fn directory(inode: InodeId, name: FileName, record: InodeRecord) -> Result<
     }
 }
 
+/// Returns the metadata of an old version of a file.
+pub fn of_old_version(inode: InodeId, name: FileName, old: OldVersion) -> FileInfo {
+    let extended = old.extended.0.unwrap_or_default();
+    FileInfo { extended, ..of_version(inode, name, (&old.version, old.redundancy), old.attributes) }
+}
+
 /// Returns the metadata of a version that has no names.
-pub fn of_version(
+fn of_version(
     inode: InodeId,
     name: FileName,
     (version, redundancy): (&VersionRecord, Redundancy),
     attributes: FileAttributes,
 ) -> FileInfo {
-    let ExtentTotals { count, data_bytes, stored_bytes } = version.totals();
+    let ExtentTotals { count, data_bytes, stored_bytes, .. } = version.totals();
     let (blob, extents) = match version.layout {
         VersionLayout::Whole(blob) => (Some(blob), 0),
         VersionLayout::Extents(_) => (None, u32::try_from(count).unwrap_or(u32::MAX)),

@@ -3,6 +3,7 @@
 //! The cost depends only on the extents that the commit adds and overwrites.
 
 use super::{extent, trash};
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::{COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
 use crate::meta::blob::uses;
@@ -138,6 +139,8 @@ impl ExtentEditor {
             allotment::add(tx, &user, Resource::DisplacedBytes, unused_bytes.cast_signed())?;
             tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes });
         }
+        let excess = self.totals.stored_bytes.saturating_sub(self.totals.data_bytes);
+        *self.totals.unused_bytes = tx.has(Behaviour::ChargesData).then_some(excess);
         Ok(EditedLayout { layout: VersionLayout::Extents(self.totals), crowded })
     }
 

@@ -1,8 +1,9 @@
 //! Reads and writes inodes, and keeps the totals of the cluster and the sums of usage up to date.
 
 use super::{grants, hold, kept_index, usage};
+use crate::format::Behaviour;
 use crate::id::InodeId;
-use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
+use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ExtendedAttributes, FileAttributes, FileType};
@@ -54,7 +55,14 @@ pub fn new_directory(place: InodePlace, attributes: FileAttributes, now: FileTim
         extended: ExtendedAttributes::default(),
         place,
         body: InodeBody::Directory(DirectoryState { is_kept, ..DirectoryState::default() }),
+        named: None.into(),
     }
+}
+
+/// Records that an existing inode gets a name now. That counts as a change of its object, and of all objects below it.
+pub fn stamp_name(tx: &Transaction<'_>, record: &mut InodeRecord) {
+    *record.named = tx.has(Behaviour::CommonFacts).then_some(NameTime { since: tx.counters.time, at: tx.request.time });
+    record.touch(tx.request.time);
 }
 
 /// Writes an inode. No inode may be written in another way.
@@ -92,7 +100,9 @@ fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> 
         Some(version) if matches!(record.place, InodePlace::Kept(_)) => {
             counters.file_bytes = change(counters.file_bytes, version.size);
         }
-        Some(version) if record.links() == 0 => counters.removed_bytes = change(counters.removed_bytes, version.size),
+        Some(version) if record.links() == 0 => {
+            counters.removed_bytes = change(counters.removed_bytes, version.removed_bytes())
+        }
         Some(version) => {
             (counters.files, counters.file_bytes) =
                 (change(counters.files, 1), change(counters.file_bytes, version.size))

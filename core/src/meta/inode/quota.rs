@@ -4,16 +4,17 @@
 //! usage always works.
 
 use super::usage::{self, QuotaUsage};
-use super::{description, inodes, mark};
+use super::{account, description, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::DISPLACED_BYTES_ALLOWED;
 use crate::meta::cluster::allotment;
-use crate::meta::record::{Amount, Charges, MarkedDirectories, Resource, saturated};
+use crate::meta::record::{AccountRecord, Amount, Charges, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
+use std::collections::BTreeMap;
 
 /// The tree, the trash and the held files of a directory may together have this many times its quota of bytes.
 ///
@@ -24,28 +25,80 @@ const STORED_QUOTAS_MAX: i128 = 3;
 /// A user may have overwritten this many times the quota in place, if that is more than [`DISPLACED_BYTES_ALLOWED`].
 const DISPLACED_QUOTAS_MAX: u64 = 2;
 
+/// The unused parts of the blobs of edited files may have this many times the quota. A merge may exceed that as it does the quota.
+const UNUSED_QUOTAS_MAX: i128 = 2;
+
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let charged = tx.usage.charges.clone();
     let changed = usage::write(tx)?;
-    for (directory, change) in changed.into_iter().filter(|_| tx.usage.allowance != QuotaAllowance::Unlimited) {
-        let (quota, charges) = (QUOTAS.referred(&tx.state, directory)?, usage::charges(&tx.state, directory)?);
-        let after = QuotaUsage::of(usage::of_tree(&tx.state, directory)?, charges);
-        let before = QuotaUsage { used: after.used - change.used, reserved: after.reserved - change.reserved };
-        let within = |quota| check(&tx.state, (directory, quota), before, change, tx.usage.credit);
-        let doubled = Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota };
-        // A refusal has the real limit.
-        if tx.usage.allowance == QuotaAllowance::Limit || within(doubled).is_err() {
-            within(quota)?;
+    if tx.usage.allowance == QuotaAllowance::Unlimited {
+        return Ok(());
+    }
+    // For each user: one of its directories, its limits, and the change in all its directories.
+    let mut by_user = BTreeMap::<String, (InodeId, Quota, QuotaUsage)>::new();
+    for (directory, change) in changed {
+        let charges = usage::charges(&tx.state, directory)?;
+        let before = QuotaUsage::of(usage::of_tree(&tx.state, directory)?, charges) - change;
+        if let Some(quota) = QUOTAS.get(&tx.state, directory)? {
+            check_change(tx, (directory, quota), before, change)?;
+        }
+        if let Some(AccountRecord { user, quota }) = account::of(&tx.state, directory)? {
+            let (.., sum) = by_user.entry(user).or_insert((directory, quota, QuotaUsage::default()));
+            *sum = *sum + change;
         }
         // A copy or a move needs no admission, and an upload may have been admitted elsewhere.
         let charged = charged.get(&directory).copied().unwrap_or_default();
         let added = (change.used + charged.trash + charged.purged).bytes;
         if added > 0 {
-            check_stored(quota, before, charges - charged, added)?;
+            let limits = account::lowest_limits(&tx.state, directory)?.unwrap_or_default();
+            check_stored(limits, before, charges - charged, added)?;
         }
     }
+    for (user, (directory, quota, change)) in by_user {
+        check_change(tx, (directory, quota), account::usage(&tx.state, &user)? - change, change)?;
+    }
     Ok(())
+}
+
+/// Checks a change against one quota, with the allowance of its transaction. A refusal has the real limit.
+fn check_change(
+    tx: &Transaction<'_>,
+    (directory, quota): (InodeId, Quota),
+    before: QuotaUsage,
+    change: QuotaUsage,
+) -> Result<(), MetadataError> {
+    let within = |quota, credit| {
+        check(&tx.state, (directory, quota), before, change, credit)?;
+        check_unused(&tx.state, (directory, quota), before, change)
+    };
+    let raised = |kind| quota.limit(kind).map(|limit| limit.saturating_add(saturated(tx.usage.credit.of(kind))));
+    let allowed = match tx.usage.allowance {
+        QuotaAllowance::Limit | QuotaAllowance::Unlimited => return within(quota, tx.usage.credit),
+        QuotaAllowance::Credited => {
+            within(Quota { bytes: raised(QuotaKind::Bytes), files: raised(QuotaKind::Files) }, Amount::default())
+        }
+        QuotaAllowance::Double => {
+            within(Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota }, tx.usage.credit)
+        }
+    };
+    allowed.or_else(|_| within(quota, tx.usage.credit))
+}
+
+/// Fails if a change stores more bytes while the unused parts of blobs are above their bound.
+fn check_unused(
+    view: &dyn StateReader,
+    (directory, quota): (InodeId, Quota),
+    before: QuotaUsage,
+    change: QuotaUsage,
+) -> Result<(), MetadataError> {
+    let (stored, unused) = (change.used.bytes + change.unused_bytes, before.unused_bytes + change.unused_bytes);
+    let is_exceeded = |limit: &u64| stored > 0 && unused > UNUSED_QUOTAS_MAX * i128::from(*limit);
+    let Some(limit) = quota.bytes.filter(is_exceeded) else { return Ok(()) };
+    let (used, needed) = (saturated(before.used.bytes + before.unused_bytes), saturated(stored));
+    let (name, kind) = (directory_name(view, directory)?, QuotaKind::Bytes);
+    let excess = QuotaExcess { inode: directory, directory: name, kind, limit, used, reserved: 0, needed };
+    Err(Refusal::QuotaExceeded(Box::new(excess)).into())
 }
 
 /// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these directories.
@@ -55,16 +108,16 @@ pub fn check_room(
     amount: Amount,
     credit: Amount,
 ) -> Result<(), MetadataError> {
-    let change = QuotaUsage { used: Amount::default(), reserved: amount };
-    for (directory, quota) in of_marked(view, marked)? {
-        check(view, (directory, quota), QuotaUsage::read(view, directory)?, change, credit)?;
+    let change = QuotaUsage { reserved: amount, ..QuotaUsage::default() };
+    for applying in of_marked(view, marked)? {
+        check(view, (applying.directory, applying.quota), applying.usage(view)?, change, credit)?;
     }
     Ok(())
 }
 
 /// Fails with [`Refusal::TrashFull`] if an upload of `bytes` more bytes to these directories has to wait.
 pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
-    for (directory, quota) in of_marked(view, marked)? {
+    for ApplyingQuota { directory, quota, .. } in of_marked(view, marked)? {
         let charges = usage::charges(view, directory)?;
         check_stored(quota, QuotaUsage::of(usage::of_tree(view, directory)?, charges), charges, bytes.into())?;
     }
@@ -78,7 +131,7 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
     let bytes = if tx.request.is_privileged { 0 } else { allotment::of_caller(tx, Resource::DisplacedBytes)? };
     if bytes > DISPLACED_BYTES_ALLOWED {
         let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
-        let limit = of_marked(&tx.state, &marked)?.into_iter().filter_map(|(_, quota)| quota.bytes).min();
+        let limit = lowest_bytes(&tx.state, &marked)?;
         if limit.is_some_and(|limit| bytes > limit.saturating_mul(DISPLACED_QUOTAS_MAX)) {
             return Err(Refusal::TrashFull.into());
         }
@@ -95,10 +148,35 @@ fn check_stored(quota: Quota, usage: QuotaUsage, charges: Charges, added: i128) 
     if stored > STORED_QUOTAS_MAX * limit { Err(Refusal::TrashFull) } else { Ok(()) }
 }
 
-/// Returns those of the directories that have a quota, with their limits.
-pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Vec<(InodeId, Quota)>, StateError> {
-    let read = |directory: &InodeId| Ok(QUOTAS.get(view, *directory)?.map(|quota| (*directory, quota)));
-    marked.0.iter().map(read).filter_map(Result::transpose).collect()
+/// A quota that applies to what is below a directory.
+pub struct ApplyingQuota {
+    pub directory: InodeId,
+    pub quota: Quota,
+    /// The user whose quota it is; absent if it is that of the directory.
+    pub user: Option<String>,
+}
+
+impl ApplyingQuota {
+    /// Returns what counts against it.
+    pub fn usage(&self, view: &dyn StateReader) -> Result<QuotaUsage, StateError> {
+        self.user.as_ref().map_or_else(|| QuotaUsage::read(view, self.directory), |user| account::usage(view, user))
+    }
+}
+
+/// Returns the quotas of these directories, and those of the users that they count for.
+pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Vec<ApplyingQuota>, StateError> {
+    let mut quotas = Vec::new();
+    for &directory in &marked.0 {
+        quotas.extend(QUOTAS.get(view, directory)?.map(|quota| ApplyingQuota { directory, quota, user: None }));
+        let of_user = |AccountRecord { user, quota }| ApplyingQuota { directory, quota, user: Some(user) };
+        quotas.extend(account::of(view, directory)?.map(of_user));
+    }
+    Ok(quotas)
+}
+
+/// Returns the lowest limit of bytes that applies below these directories.
+pub fn lowest_bytes(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Option<u64>, StateError> {
+    Ok(of_marked(view, marked)?.into_iter().filter_map(|applying| applying.quota.bytes).min())
 }
 
 /// Returns the whole name that a directory has or had last. That of the root is empty.

@@ -6,7 +6,7 @@
 use super::{grants, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::JUDGED_LINKS_MAX;
-use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord};
+use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord};
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights};
@@ -26,13 +26,16 @@ pub struct Requester {
     pub groups: BTreeSet<String>,
     /// True for an administrator and for the cluster itself, which pass every check.
     pub is_privileged: bool,
+    /// True if an administrator has disabled its user.
+    pub is_disabled: bool,
 }
 
 impl Requester {
     /// Reads the groups of a user.
     pub fn read(view: &dyn StateReader, user: &str, is_privileged: bool) -> Result<Requester, StateError> {
         let record = if is_privileged { None } else { USERS.get(view, user.to_owned())? };
-        Ok(Requester { user: user.to_owned(), groups: record.unwrap_or_default().groups, is_privileged })
+        let UserRecord { groups, settings, .. } = record.unwrap_or_default();
+        Ok(Requester { user: user.to_owned(), groups, is_privileged, is_disabled: settings.is_disabled })
     }
 
     /// Returns the caller of a log entry.

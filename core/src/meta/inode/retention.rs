@@ -4,8 +4,9 @@
 //! it was set. Cluster time does not jump, and what recoveries skip does not count.
 
 use super::trash::RemovalGrace;
+use crate::format::Behaviour;
 use crate::meta::record::{InodeRecord, ObjectRecord};
-use crate::meta::state::Transaction;
+use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{BucketInfo, BucketRefusal, ObjectLock, ObjectRetention, RetentionMode};
 use crate::time::{DAY_MS, WallTime, whole_milliseconds};
@@ -50,6 +51,33 @@ pub fn set(
     Ok(())
 }
 
+/// Fails with [`BucketRefusal::LockNotAllowed`] if a lock is more than an administrator has allowed for a bucket.
+pub fn check_allowed(tx: &Transaction<'_>, bucket: &BucketInfo, lock: ObjectLock) -> Result<(), MetadataError> {
+    let length_ms = lock.retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
+    check_days(tx, bucket, length_ms.div_ceil(DAY_MS).max((lock.legal_hold == Some(true)).into()))
+}
+
+/// Like [`check_allowed`] for a retention of this many days.
+pub fn check_days(tx: &Transaction<'_>, bucket: &BucketInfo, wanted: u64) -> Result<(), MetadataError> {
+    let limit = if wanted == 0 || tx.request.is_privileged { None } else { tx.get(LOCK_LIMITS, bucket.directory)? };
+    match limit.filter(|days| wanted > *days) {
+        Some(days) => Err(BucketRefusal::LockNotAllowed { days: u32::try_from(days).unwrap_or(u32::MAX) }.into()),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the caller may enable object lock for a bucket, and gives the bucket the caller's longest retention.
+pub fn permit(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), MetadataError> {
+    if tx.request.is_privileged || !tx.has(Behaviour::UserSettings) {
+        return Ok(());
+    }
+    match tx.get(USERS, tx.request.user.clone())?.unwrap_or_default().settings.lock_days {
+        0 => return Err(BucketRefusal::LockNotAllowed { days: 0 }.into()),
+        days => tx.put(LOCK_LIMITS, bucket.directory, &days.into()),
+    }
+    Ok(())
+}
+
 /// Gives a new version the lock that was `asked` for, or else the default of its bucket.
 pub fn start(
     tx: &Transaction<'_>,
@@ -60,6 +88,7 @@ pub fn start(
     let Some(locking) = bucket.and_then(|bucket| bucket.locking) else {
         return if asked == ObjectLock::default() { Ok(()) } else { Err(BucketRefusal::NoLocking.into()) };
     };
+    bucket.into_iter().try_for_each(|bucket| check_allowed(tx, bucket, asked))?;
     let now = WallTime::from(tx.request.time);
     let default =
         locking.default.map(|(mode, it)| ObjectRetention { mode, until: WallTime(now.0 + it.days() * DAY_MS) });

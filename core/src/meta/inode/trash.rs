@@ -1,12 +1,15 @@
 //! The trash keeps removed names and old versions for a while. So running downloads can finish, and users can restore what they
 //! have deleted. Until an item expires, repair keeps its copies.
 
+use super::description;
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
-use crate::meta::record::{Amount, Charges, Retention, TrashKey, TrashRecord};
+use crate::meta::record::{Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashRecord};
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
+use crate::name::NameBytes;
 use crate::time::ClusterTime;
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -105,4 +108,20 @@ impl RemovalGrace {
 /// Returns true if an item can no longer be read at the time of the state. `now` is that time if the state does not have it yet.
 pub fn has_expired(view: &dyn StateReader, now: Option<ClusterTime>, key: TrashKey) -> Result<bool, StateError> {
     Ok(RemovalGrace::read(view, now.map_or_else(|| query::time(view), Ok)?)?.is_over(key))
+}
+
+/// Number of the latest removals of a name among which a restored one is looked for.
+const REMOVALS_SEARCHED: usize = 16;
+
+/// Returns the item of the trash that says that a file had this name.
+pub fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
+    let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
+    let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
+    for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
+        let key = TrashKey { retention: Retention::Grace, at, number };
+        if TRASH.referred(&tx.state, key)?.item == TrashItem::Entry(file) {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
 }

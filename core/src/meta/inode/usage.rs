@@ -3,7 +3,7 @@
 //! Each write of an inode or a link adds its difference to the [`UsageChanges`] of the transaction. At its end, [`write()`] adds
 //! them up along the tree as it is then, and writes each sum once. So a move costs two paths, whatever it moves.
 
-use super::{inodes, trash};
+use super::{account, inodes, trash};
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
@@ -16,6 +16,7 @@ use crate::meta::table::{StateError, StateReader};
 use crate::model::{Quota, QuotaKind};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::{Add, Sub};
 
 /// What counts against the quota of a directory, or a difference of that.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,6 +25,25 @@ pub struct QuotaUsage {
     pub used: Amount,
     /// The reservations of its open uploads.
     pub reserved: Amount,
+    /// The unused parts of the blobs in the tree, in bytes.
+    pub unused_bytes: i128,
+}
+
+impl Add for QuotaUsage {
+    type Output = QuotaUsage;
+
+    fn add(self, other: QuotaUsage) -> QuotaUsage {
+        let unused_bytes = self.unused_bytes + other.unused_bytes;
+        QuotaUsage { used: self.used + other.used, reserved: self.reserved + other.reserved, unused_bytes }
+    }
+}
+
+impl Sub for QuotaUsage {
+    type Output = QuotaUsage;
+
+    fn sub(self, other: QuotaUsage) -> QuotaUsage {
+        self + QuotaUsage { used: -other.used, reserved: -other.reserved, unused_bytes: -other.unused_bytes }
+    }
 }
 
 impl QuotaUsage {
@@ -34,7 +54,7 @@ impl QuotaUsage {
 
     /// Returns the usage of a directory with these sums.
     pub fn of(tree: TreeUsage, Charges { held, reserved, .. }: Charges) -> QuotaUsage {
-        QuotaUsage { used: tree.amount() + held, reserved }
+        QuotaUsage { used: tree.amount() + held, reserved, unused_bytes: *tree.unused_bytes }
     }
 }
 
@@ -56,6 +76,7 @@ pub fn of_inode(record: &InodeRecord) -> TreeUsage {
             linked: (record.links() > 1).into(),
             bytes: version.size.into(),
             stored_bytes: record.stored_bytes().into(),
+            unused_bytes: i128::from(record.unused_bytes()).into(),
             ..TreeUsage::default()
         },
         InodeBody::Directory(state) => {
@@ -168,13 +189,13 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
             sum if sum == TreeUsage::default() => tx.delete(USAGE, directory),
             sum => tx.put(USAGE, directory, &sum),
         }
-        if ancestor.has_quota {
-            changed.entry(directory).or_default().used += ancestor.difference.amount();
+        if ancestor.is_marked && account::lowest_limits(&tx.state, directory)?.is_some() {
+            changed.insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));
         }
     }
     for (directory, difference) in charges {
         let (mut record, quota) =
-            (CHARGES.get(&tx.state, directory)?.unwrap_or_default(), QUOTAS.get(&tx.state, directory)?);
+            (CHARGES.get(&tx.state, directory)?.unwrap_or_default(), account::lowest_limits(&tx.state, directory)?);
         record.charges += difference;
         write_charges(tx, directory, &record, quota)?;
         if quota.is_some() {
@@ -208,7 +229,7 @@ fn write_charges(
 /// A directory at or above a change.
 struct Ancestor {
     parent: Option<InodeId>,
-    has_quota: bool,
+    is_marked: bool,
     /// The sum of the differences below it.
     difference: TreeUsage,
 }
@@ -229,11 +250,7 @@ fn add_up(
                 Entry::Vacant(vacant) => {
                     let (record, state) = inodes::referred_directory(view, directory)?;
                     let parent = record.first_link().map(|link| link.directory);
-                    vacant.insert(Ancestor {
-                        parent,
-                        has_quota: state.marks.has_quota,
-                        difference: TreeUsage::default(),
-                    })
+                    vacant.insert(Ancestor { parent, is_marked: state.marks.any(), difference: TreeUsage::default() })
                 }
             };
             ancestor.difference += difference;

@@ -1,6 +1,7 @@
 //! Sets the version of a file, and finds the version that has a revision.
 
 use super::{description, inodes, mark, trash};
+use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
     ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashOrigin, TrashRecord, VersionId,
@@ -42,10 +43,12 @@ pub fn set(
                 Some(TrashOrigin { name, reason: RemovalReason::Overwritten, operation: tx.request.operation });
         }
         let trash = trash::add(tx, if record.origin.is_some() { Retention::Grace } else { Retention::Brief }, &record);
-        let kept = OldVersion { version: displaced.clone(), attributes: *attributes, redundancy: *asked, trash };
+        let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();
+        let kept =
+            OldVersion { version: displaced.clone(), attributes: *attributes, redundancy: *asked, trash, extended };
         tx.put(OLD_VERSIONS, (inode, displaced.created), &kept);
         tx.put(OLD_REVISIONS, (inode, displaced.commit, Reverse(displaced.created)), &());
-        tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_add(displaced.size);
+        tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_add(displaced.removed_bytes());
     }
     Ok(InodeBody::File(version, redundancy))
 }
@@ -54,7 +57,7 @@ pub fn set(
 pub fn delete_old(tx: &mut Transaction<'_>, VersionId { inode, created }: VersionId, version: &VersionRecord) {
     tx.delete(OLD_VERSIONS, (inode, created));
     tx.delete(OLD_REVISIONS, (inode, version.commit, Reverse(created)));
-    tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_sub(version.size);
+    tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_sub(version.removed_bytes());
 }
 
 /// Returns the version that has a revision, if it can still be read. `now` is the cluster time during a log entry.

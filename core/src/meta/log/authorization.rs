@@ -48,6 +48,9 @@ impl Command {
             | Command::SkipRevocationLists(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
+            | Command::SetUpUser(_)
+            | Command::ChangeUser(_)
+            | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),
             // A session and a reservation know their user.

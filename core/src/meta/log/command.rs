@@ -50,7 +50,6 @@ use crate::meta::upkeep::lifecycle::{self, ExpireObjects};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
-use crate::model::DescribeHost;
 use crate::model::{
     AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
     ChangeOwner, ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget,
@@ -62,6 +61,7 @@ use crate::model::{
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
 };
+use crate::model::{ChangeUser, ChangedUser, DescribeHost, SetBucketOwner, SetUpUser};
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
@@ -220,6 +220,9 @@ commands! {
     once       ChangeOwner     => ListEntry,       attribute::change_owner;
     repeatable ExcuseMembers   => Vec<NodeId>,     membership::excuse_members;
     repeatable DescribeHost    => (),              host::describe;
+    once       SetUpUser       => Option<EventPlace>, user::set_up;
+    once       ChangeUser      => ChangedUser,     user::change;
+    once       SetBucketOwner  => BucketInfo,      bucket::set_owner;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -331,6 +334,13 @@ impl fmt::Display for Command {
             Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),
             Command::AddUser(AddUser { name, home: Some(Home { directory, quota }) }) => {
                 write!(f, "add the user {name:?} with all rights on {:?} (quota: {quota})", directory.to_string())
+            }
+            Command::SetUpUser(SetUpUser { user, settings }) => {
+                write!(f, "add the user {:?} with {settings:?}", user.name)
+            }
+            Command::ChangeUser(ChangeUser { name, .. }) => write!(f, "change the settings of the user {name:?}"),
+            Command::SetBucketOwner(SetBucketOwner { bucket, owner }) => {
+                write!(f, "give the bucket #{bucket} to {owner:?}")
             }
             Command::RemoveUser(RemoveUser { name }) => write!(f, "remove the user {name:?}"),
             Command::SetMembership(SetMembership { group, users, is_member }) => {

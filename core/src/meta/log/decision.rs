@@ -11,7 +11,8 @@ use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::{
-    AccessKeyInfo, BucketInfo, ChangedReplication, Decision, EventPlace, GivenUp, KeeperFate, Purged, Signer,
+    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace, GivenUp, KeeperFate,
+    Purged, SetUpUser, Signer,
 };
 use crate::settings::CLUSTER_SETTINGS;
 
@@ -64,6 +65,9 @@ impl Command {
         match self {
             Command::AddUser(_)
             | Command::RemoveUser(_)
+            | Command::SetUpUser(_)
+            | Command::ChangeUser(_)
+            | Command::SetBucketOwner(_)
             | Command::SetMembership(_)
             | Command::ChangeGrant(_)
             | Command::SetQuota(_)
@@ -149,6 +153,22 @@ impl PendingEvents {
         match (command, outcome.clone()) {
             (Command::AddUser(add), Outcome::AddUser(place)) => {
                 vec![Decision::UserAdded { by, user: add.name, home: place.zip(add.home.map(|home| home.quota)) }]
+            }
+            (
+                Command::SetUpUser(SetUpUser { user: AddUser { name: user, home }, settings }),
+                Outcome::SetUpUser(place),
+            ) => {
+                let home = place.zip(home.map(|home| home.quota));
+                vec![
+                    Decision::UserAdded { by: by.clone(), user: user.clone(), home },
+                    Decision::UserChanged { by, user, settings },
+                ]
+            }
+            (Command::ChangeUser(change), Outcome::ChangeUser(ChangedUser { before, after })) => {
+                only_if(before != after, Decision::UserChanged { by, user: change.name, settings: after })
+            }
+            (_, Outcome::SetBucketOwner(bucket)) => {
+                vec![Decision::BucketOwnerSet { by, place: place_of(&bucket), owner: bucket.owner }]
             }
             (Command::RemoveUser(remove), _) => vec![Decision::UserRemoved { by, user: remove.name }],
             (Command::SetMembership(set), Outcome::SetMembership(users)) => {

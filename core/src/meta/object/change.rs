@@ -1,16 +1,15 @@
 //! Changes objects without their bytes: creates directories, and sets tags and locks.
 
 use crate::id::InodeId;
-use crate::meta::commit::new_file;
 use crate::meta::inode::requester::Requester;
-use crate::meta::inode::{bucket, inodes, retention};
+use crate::meta::inode::{bucket, facts, inodes, retention};
 use crate::meta::record::{InodeBody, InodeRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{directory, object, path};
 use crate::model::{
-    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectVersion, PutDirectory, Right, Rights,
-    StoredObject, TAG_ATTRIBUTE, Versioning,
+    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectLock, ObjectVersion, PutDirectory,
+    Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE, Versioning,
 };
 use crate::refusal::Refusal;
 
@@ -33,7 +32,7 @@ pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result
         made => made?.inode,
     };
     let mut record = inodes::referred(&tx.state, id)?;
-    record.extended.0.retain(|name, _| !name.starts_with("user.s3."));
+    record.extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
     record.extended.0.extend(extended.0.clone());
     write(tx, id, record)?;
     Ok(object::existing(&tx.state, &bucket, key, None)?.stored(&bucket)?)
@@ -48,6 +47,15 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
     }
     let found = object::existing(&tx.state, &bucket, key, *version)?;
     let changed = (bucket.versioning != Versioning::Off).then(|| found.version());
+    match change {
+        ObjectChange::Tags(_) => {}
+        &ObjectChange::Retention { retention, .. } => {
+            retention::check_allowed(tx, &bucket, ObjectLock { retention, legal_hold: None })?;
+        }
+        &ObjectChange::LegalHold(is_held) => {
+            retention::check_allowed(tx, &bucket, ObjectLock { retention: None, legal_hold: Some(is_held) })?;
+        }
+    }
     let (id, mut record) = found.inode.ok_or(BucketRefusal::IsMarker)?;
     let is_manager = rights_above(tx, key)?.has(Right::Manage);
     match (change, &mut record.body) {
@@ -73,7 +81,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
 }
 
 fn write(tx: &mut Transaction<'_>, id: InodeId, mut record: InodeRecord) -> Result<(), MetadataError> {
-    new_file::checked_attributes(&record.extended)?;
+    facts::check_size(tx, &record.extended)?;
     record.touch(tx.request.time);
     Ok(inodes::put(tx, id, &record)?)
 }

@@ -5,7 +5,7 @@
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
 use crate::meta::inode::inodes;
-use crate::meta::record::{KeptVersion, MultipartRecord};
+use crate::meta::record::{KeptVersion, MultipartRecord, NameTime};
 use crate::meta::state::{KEPT_VERSIONS, MULTIPARTS, NULL_VERSIONS};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::meta::tree::listing::TreeWalk;
@@ -36,6 +36,9 @@ pub struct VersionWalk<'v, 'p> {
     next_row: Option<(VersionKey, KeptVersion)>,
     /// The last key that had a version.
     last: NameBytes,
+    bucket: InodeId,
+    /// The directory of the last current version, and its [`object::path_time`].
+    directory: (Vec<u8>, Option<NameTime>),
 }
 
 impl<'v, 'p> VersionWalk<'v, 'p> {
@@ -50,7 +53,17 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         let range = KEPT_VERSIONS.range(at(prefix, u64::MAX)..=at(&[LAST_BYTE], 0));
         let rows = older_than.map(|number| range.after_key(Some(at(after, number.0))).scan());
         let tree = TreeWalk::start(view, bucket, prefix, Some(after).filter(|after| !after.is_empty()))?;
-        Ok(VersionWalk { view, prefix, tree, rows, next_name: None, next_row: None, last: after.into() })
+        Ok(VersionWalk {
+            view,
+            prefix,
+            tree,
+            rows,
+            next_name: None,
+            next_row: None,
+            last: after.into(),
+            bucket,
+            directory: Default::default(),
+        })
     }
 
     pub fn next(&mut self) -> Result<Listed<FoundObject>, StateError> {
@@ -64,7 +77,11 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         let is_first =
             |(name, _): &mut (NameBytes, InodeId)| self.next_row.as_ref().is_none_or(|(row, _)| *name <= row.1);
         let (name, found) = if let Some((name, id)) = self.next_name.take_if(is_first) {
-            (name, FoundObject::current(id, inodes::referred(self.view, id)?))
+            let directory = &name[..name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
+            if self.directory.0 != directory {
+                self.directory = (directory.to_vec(), object::path_time(self.view, self.bucket, directory)?);
+            }
+            (name, FoundObject::current(id, inodes::referred(self.view, id)?, self.directory.1))
         } else if let Some(((_, name, Reverse(number)), row)) = self.next_row.take() {
             let is_latest = name != self.last;
             (name, Some(FoundObject::of_row(self.view, (number, row), is_latest)?))
@@ -143,13 +160,18 @@ fn page<W, F, T>(
     next: impl Fn(&mut W) -> Result<Listed<F>, StateError>,
     describe: impl Fn(String, F) -> T,
 ) -> Result<KeyPage<T>, StateError> {
-    let mut page = KeyPage { owner: bucket.owner.clone(), items: Vec::new(), more: false, passed: None };
+    let mut page =
+        KeyPage { owner: bucket.owner.clone(), items: Vec::new(), more: false, passed: None, hidden: None.into() };
     if keys.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
     let (mut walk, mut room, mut passed) = (start(keys.after.as_bytes())?, PageBudget::new(keys.limit), 0);
     while let Some((name, found)) = next(&mut walk)? {
-        let Ok(key) = String::from_utf8(name.to_vec()) else { continue };
+        let key = String::from_utf8(name.to_vec());
+        if key.is_err() || found.is_none() && !name.ends_with(b"/") {
+            page.hidden.get_or_insert_with(|| name.clone());
+        }
+        let Ok(key) = key else { continue };
         let rest = key.get(keys.prefix.len()..).filter(|_| !keys.delimiter.is_empty());
         let end =
             rest.and_then(|rest| rest.find(&keys.delimiter)).map(|at| keys.prefix.len() + at + keys.delimiter.len());

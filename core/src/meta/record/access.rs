@@ -1,8 +1,9 @@
 //! The records of users and grants.
 
 use crate::format::{Added, FormatLevel};
+use crate::id::InodeId;
 use crate::meta::table::Key;
-use crate::model::{Principal, Rights};
+use crate::model::{Principal, Rights, UserSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,10 @@ pub struct UserRecord {
     pub groups: BTreeSet<String>,
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
+    /// Its settings.
+    pub settings: Added<2, UserSettings>,
+    /// The directory that counts as its home for its quota. It may be gone.
+    pub home: Added<2, Option<InodeId>>,
     /// The field of [`FormatLevel::TRIAL`], which only tests have.
     pub note: Added<{ FormatLevel::TRIAL.0 }, u64>,
 }

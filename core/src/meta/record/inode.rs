@@ -1,12 +1,13 @@
 //! The records of files and directories. An inode keeps its id for life, whatever happens to its names and its bytes.
 
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
 use crate::model::{ExtendedAttributes, FileAttributes};
 use crate::name::NameBytes;
 use crate::quorum::Redundancy;
-use crate::time::FileTime;
+use crate::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
 /// The record of a file or directory.
@@ -22,6 +23,17 @@ pub struct InodeRecord {
     pub place: InodePlace,
     /// What only a file has, or only a directory.
     pub body: InodeBody,
+    /// When it last got a name by a move, a link or a restore. Absent if it has the name that it was created with.
+    pub named: Added<2, Option<NameTime>>,
+}
+
+/// When an inode got a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NameTime {
+    /// In cluster time.
+    pub since: ClusterTime,
+    /// By the clock of the caller.
+    pub at: FileTime,
 }
 
 /// Where an inode is.
@@ -107,6 +119,11 @@ impl InodeRecord {
     /// Returns the size of the blobs that a file uses, in bytes. Zero for a directory.
     pub fn stored_bytes(&self) -> u64 {
         self.version().map_or(0, |version| version.totals().stored_bytes)
+    }
+
+    /// Returns the part of [`InodeRecord::stored_bytes`] that quotas do not count as data.
+    pub fn unused_bytes(&self) -> u64 {
+        self.version().and_then(|version| *version.totals().unused_bytes).unwrap_or(0)
     }
 
     /// Returns true if this is a marked directory.

@@ -3,7 +3,8 @@
 //! The numbers are signed, because the same types hold differences. They have 128 bits, because sparse files and copies can
 //! add up to more than 64.
 
-use crate::model::QuotaKind;
+use crate::format::Added;
+use crate::model::{Quota, QuotaKind};
 use serde::{Deserialize, Serialize};
 use std::ops::{Add, AddAssign, Neg, Sub};
 
@@ -22,6 +23,8 @@ pub struct TreeUsage {
     pub bytes: i128,
     /// The size of the blobs that these files use, in bytes and before redundancy. A shared blob counts for each file.
     pub stored_bytes: i128,
+    /// The part of `stored_bytes` that exceeds the data of its file.
+    pub unused_bytes: Added<2, i128>,
 }
 
 /// An amount of what quotas limit.
@@ -70,6 +73,15 @@ pub struct UploadCharge {
     pub credit: Amount,
 }
 
+/// Says that a directory counts against the quota of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountRecord {
+    /// The user.
+    pub user: String,
+    /// The limits for all its directories together.
+    pub quota: Quota,
+}
+
 macro_rules! arithmetic {
     ($($sums:ident { $($field:ident),+ })+) => {$(
         impl Add for $sums {
@@ -105,7 +117,7 @@ macro_rules! arithmetic {
 }
 
 arithmetic! {
-    TreeUsage { files, directories, marked, linked, bytes, stored_bytes }
+    TreeUsage { files, directories, marked, linked, bytes, stored_bytes, unused_bytes }
     Amount { bytes, files }
     Charges { reserved, held, trash, purged }
 }
@@ -113,11 +125,11 @@ arithmetic! {
 impl TreeUsage {
     /// What each name of a file after the first one adds.
     pub const FURTHER_LINK: TreeUsage =
-        TreeUsage { files: 1, directories: 0, marked: 0, linked: 1, bytes: 0, stored_bytes: 0 };
+        TreeUsage { files: 1, directories: 0, marked: 0, linked: 1, bytes: 0, stored_bytes: 0, unused_bytes: Added(0) };
 
     /// Returns the part that quotas limit.
     pub fn amount(&self) -> Amount {
-        Amount { bytes: self.stored_bytes, files: self.files + self.directories }
+        Amount { bytes: self.stored_bytes - *self.unused_bytes, files: self.files + self.directories }
     }
 }
 

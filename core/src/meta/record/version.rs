@@ -4,8 +4,9 @@
 //! version. Only a commit that replaces all bytes makes a new one.
 
 use super::{ObjectRecord, TrashKey};
+use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
-use crate::model::FileAttributes;
+use crate::model::{ExtendedAttributes, FileAttributes};
 use crate::quorum::Redundancy;
 use crate::time::{ClusterTime, FileTime};
 use crate::unit::ChunkSize;
@@ -61,6 +62,8 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The size of all blobs that they refer to, in bytes.
     pub stored_bytes: u64,
+    /// By how much `stored_bytes` exceeds `data_bytes`. Absent if the last change was made at format level 1.
+    pub unused_bytes: Added<2, Option<u64>>,
 }
 
 /// A version that its file no longer has. It never changes.
@@ -74,6 +77,8 @@ pub struct OldVersion {
     pub redundancy: Redundancy,
     /// The item of the trash with which it is removed.
     pub trash: TrashKey,
+    /// The extended attributes that the file had with it. Absent if it was replaced at format level 1.
+    pub extended: Added<2, Option<ExtendedAttributes>>,
 }
 
 impl VersionRecord {
@@ -82,10 +87,18 @@ impl VersionRecord {
         VersionId { inode, created: self.created }
     }
 
+    /// Returns the bytes that it adds to the total of the trash: those that it stores. Format level 1 has counted its size.
+    pub fn removed_bytes(&self) -> u64 {
+        let totals = self.totals();
+        if totals.unused_bytes.is_some() { totals.stored_bytes } else { self.size }
+    }
+
     /// Returns the sums over its extents. A whole blob counts as one.
     pub fn totals(&self) -> ExtentTotals {
         match self.layout {
-            VersionLayout::Whole(_) => ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size },
+            VersionLayout::Whole(_) => {
+                ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size, unused_bytes: None.into() }
+            }
             VersionLayout::Extents(totals) => totals,
         }
     }

@@ -6,10 +6,10 @@
 use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
-    AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
-    DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord,
-    HostRecord, IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion,
-    MultipartRecord, NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
+    AccessKeyRecord, AccountRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord,
+    Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord, FileClaims, FormerName, FreedBlob,
+    GroupRecord, HostRecord, IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs,
+    KeptVersion, MultipartRecord, NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
@@ -239,6 +239,12 @@ tables! {
     0x8A EXCUSED_MEMBERS: Table<(), ExcusedMembers> => ExcusedMembers;
     /// What the service of each host has last said about its nodes.
     0x8B HOST_DESCRIPTIONS: Table<String, HostDescription> => HostDescription;
+    /// The user whose quota covers each home and bucket. Users without a quota have no rows.
+    0x56 ACCOUNTS: Table<InodeId, AccountRecord> => Account;
+    /// The same by user.
+    0x57 ACCOUNT_DIRECTORIES: Table<(String, InodeId), ()> => AccountDirectory;
+    /// The longest retention in each bucket whose object lock a user has enabled, in days.
+    0x7F LOCK_LIMITS: Table<InodeId, u64> => LockLimit;
 }
 
 macro_rules! versions {
@@ -253,6 +259,7 @@ macro_rules! versions {
 // Records that check their fields have their version next to that code.
 versions! {
     AccessKeyRecord: 1;
+    AccountRecord: 1;
     BlobShare: 1;
     BucketInfo: 1;
     BucketName: 1;
@@ -273,7 +280,7 @@ versions! {
     IndexProgress: 1;
     IndexedGrant: 1;
     InodeId: 1;
-    InodeRecord: 3;
+    InodeRecord: 3, 4 at SECOND;
     InodeReservation: 2;
     InvitationInfo: 1;
     IssuerRecord: 1;
@@ -285,7 +292,7 @@ versions! {
     MultipartId: 1;
     MultipartRecord: 1;
     NodeRecord: 2;
-    OldVersion: 2;
+    OldVersion: 2, 3 at SECOND;
     OriginRecord: 1;
     PartInfo: 1;
     Quota: 1;
@@ -301,8 +308,8 @@ versions! {
     SettingsRecord: 1;
     TrashKey: 1;
     TrashRecord: 2;
-    TreeUsage: 1;
+    TreeUsage: 1, 2 at SECOND;
     UploadRecord: 2;
-    UserRecord: 2, 3 at TRIAL;
+    UserRecord: 2, 3 at SECOND, 4 at TRIAL;
     u64: 1;
 }

@@ -23,6 +23,8 @@ pub enum QuotaAllowance {
     /// Up to the limits.
     #[default]
     Limit,
+    /// Up to the limits and the credit. The parts of an object are stored beside the file that they will replace.
+    Credited,
     /// Up to twice the limit of bytes. A merge stores bytes a second time until their old blobs are unused.
     Double,
     /// Without a limit, because it deletes, or records what has happened.

@@ -259,8 +259,10 @@ impl Tables {
             let files = self.inodes.values().filter(move |record| is_counted(&record.place));
             files.filter_map(|record| Some(record.version()?.size))
         };
-        let (counters, old) = (&self.counters, self.old_versions.values().map(|old| old.version.size));
-        let removed = sizes(|place| matches!(place, InodePlace::Trash(_) | InodePlace::Held(_)));
+        let (counters, old) = (&self.counters, self.old_versions.values().map(|old| old.version.removed_bytes()));
+        let removed =
+            self.inodes.values().filter(|record| matches!(record.place, InodePlace::Trash(_) | InodePlace::Held(_)));
+        let removed = removed.filter_map(|record| Some(record.version()?.removed_bytes()));
         assert_eq!(counters.files, sizes(|place| matches!(place, InodePlace::Linked { .. })).count() as u64);
         assert_eq!(
             counters.file_bytes,

@@ -124,7 +124,7 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
         let extended = Some(ExtendedChange { name: format!("user.{bytes}"), value: Some(vec![1; bytes]) });
         machine.once(SetAttributes { target: by_name("a"), change: AttributeChange::default(), extended }).map(drop)
     };
-    assert_eq!([set(6000), set(3000)], [Ok(()), Err(Refusal::TooLarge)]);
+    assert_eq!([set(65_536), set(9000)], [Ok(()), Err(Refusal::TooLarge)]);
     let file = machine.send(rewrite(&file, 1)).unwrap();
     assert_eq!(machine.send(copy_of(&file, "b", Expect::Absent)).unwrap().extended.0.len(), 1);
 }

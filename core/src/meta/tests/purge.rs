@@ -67,7 +67,7 @@ fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
     let file = machine.send(write(&file, 0..10)).unwrap();
     machine.send(merge_of(&file, 0..20)).unwrap();
     machine.remove("a");
-    assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 150, more: false });
+    assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, more: false });
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     assert_eq!(machine.bytes_of(&[BLOBS.number(), DISPLACED.number()]), 0);

@@ -78,14 +78,30 @@ fn files_directories_and_links_count_as_files() {
 }
 
 #[test]
-fn stored_bytes_count_and_holes_do_not() {
+fn data_counts_and_neither_holes_nor_unused_bytes_do() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 100).unwrap();
     let cut = machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap();
-    assert_eq!(excess(machine.store("q/b", 1)).used, 100, "one byte keeps the whole blob");
+    let mut other = machine.store("q/b", 99).unwrap();
     let sparse = machine.send(Commit { size: 1 << 40, ..write(&cut, 0..0) }).unwrap();
     excess(machine.send(write(&sparse, 5..6)));
     excess(machine.send(append("q/a", 1)));
+    for _ in 0..5 {
+        other = machine.send(write(&other, 10..60)).unwrap();
+    }
+    assert_eq!(machine.used("q"), (100, 2));
+}
+
+#[test]
+fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_room() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let files = ["q/a", "q/b", "q/c"].map(|name| {
+        let file = machine.store(name, 90).unwrap();
+        machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap()
+    });
+    assert_eq!(excess(machine.store("q/d", 1)).used, 270);
+    machine.send(merge_of(&files[0], 0..1)).unwrap();
+    machine.store("q/d", 1).unwrap();
 }
 
 #[test]
@@ -131,8 +147,9 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 100).unwrap();
     let merged = machine.send(merge_of(&file, 1..100)).unwrap();
-    assert_eq!(machine.used("q").0, 199);
-    excess(machine.send(merge_of(&merged, 2..100)));
+    assert_eq!((machine.used("q").0, merged.stored_bytes), (100, 199));
+    let merged = machine.send(merge_of(&merged, 2..100)).unwrap();
+    excess(machine.send(merge_of(&merged, 3..100)));
     let sparse = machine.send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) }).unwrap();
     excess(machine.send(merge_of(&sparse, 0..1000)));
 }

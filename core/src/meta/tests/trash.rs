@@ -19,7 +19,10 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     let request = ListDeleted { prefix: "a/b".into(), whole_name: true, after: None, limit: 9 };
     let page = machine.access().list_deleted(ClusterTime(machine.now), &request).unwrap();
     let (operation, reason, left_ms) = (OperationId(7), RemovalReason::Deleted, delete_grace_ms() - 400);
-    assert_eq!(page.files, [DeletedFile { entry, operation, number: 0, reason, removed_ms: 400, left_ms }]);
+    assert_eq!(
+        page.files,
+        [DeletedFile { written_ms: Some(1400).into(), entry, operation, number: 0, reason, removed_ms: 400, left_ms }]
+    );
     let restored = FileInfo { changed: file_time(1_400), ..file.clone() };
     assert_eq!(machine.link(file.inode, "a/b"), Ok(ListEntry::File(restored)));
     assert_eq!((inodes(&machine, "", 9), machine.totals()), (vec![other.inode], [1, file.size, 0, 3]));

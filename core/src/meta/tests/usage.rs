@@ -19,7 +19,15 @@ fn a_directory_knows_the_sums_over_its_tree() {
     machine.send(Commit { size: 1000, ..write(&file, 0..10) }).unwrap();
     machine.link(file.inode, "a/c/link").unwrap();
     machine.set_quota("a/d", bytes(1));
-    let all = TreeUsage { files: 2, directories: 3, marked: 1, linked: 2, bytes: 1000, stored_bytes: 110 };
+    let all = TreeUsage {
+        unused_bytes: 10.into(),
+        files: 2,
+        directories: 3,
+        marked: 1,
+        linked: 2,
+        bytes: 1000,
+        stored_bytes: 110,
+    };
     assert_eq!((sums(&machine, "a"), sums(&machine, "a/c")), (all, TreeUsage::FURTHER_LINK));
     machine.remove("a/b/file");
     assert_eq!(sums(&machine, "a"), TreeUsage { files: 1, directories: 2, linked: 0, ..all });

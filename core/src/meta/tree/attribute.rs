@@ -2,7 +2,7 @@
 
 use super::path;
 use crate::id::Revision;
-use crate::meta::inode::{description, inodes, retention, version};
+use crate::meta::inode::{description, facts, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
@@ -41,7 +41,7 @@ fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<Fi
     }
     let Some(old) = version::find_old(view, None, revision)? else { return Ok(None) };
     let name = description::name_of_old(view, revision.inode, &old)?;
-    Ok(Some(description::of_version(revision.inode, name, (&old.version, old.redundancy), old.attributes)))
+    Ok(Some(description::of_old_version(revision.inode, name, old)))
 }
 
 /// Changes the attributes of a file or directory.
@@ -51,8 +51,8 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
         retention::check_unlocked(tx, &record, false)?;
     }
-    record.extended = record.extended.changed(request.extended.as_ref())?;
-    record.attributes = request.change.apply(record.attributes);
+    facts::change(tx, &mut record, request.change);
+    request.extended.iter().try_for_each(|change| facts::change_extended(tx, &mut record, change))?;
     if let InodeBody::Directory(state) = &mut record.body {
         state.is_kept = true;
     }

@@ -4,14 +4,12 @@ use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{description, inodes, mark, trash, usage};
+use crate::meta::inode::{account, description, inodes, mark, trash, usage};
 use crate::meta::record::{
     ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
-    VersionId,
+    VersionId, VersionRecord,
 };
-use crate::meta::state::{
-    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, QUOTAS, REMOVED, TRASH, TRASH_BELOW, Transaction,
-};
+use crate::meta::state::{CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::model::{ListEntry, Purge, Purged, Right};
 use crate::name::NameBytes;
@@ -94,22 +92,24 @@ pub fn list_deleted(
 fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Result<Option<DeletedFile>, StateError> {
     let TrashRecord { item, origin, .. } = TRASH.referred(view, key)?;
     let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
-    let entry = match item {
+    let (written, entry) = match item {
         TrashItem::Entry(target) => match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
-            Some(record) => description::entry(target.inode(), name, record),
+            Some(record) => (record.version().map(|it| it.stored_at), description::entry(target.inode(), name, record)),
             None => return Ok(None),
         },
         TrashItem::Version(VersionId { inode, created }) => {
             let old = OLD_VERSIONS.referred(view, (inode, created))?;
-            ListEntry::File(description::of_version(inode, name, (&old.version, old.redundancy), old.attributes))
+            (Some(old.version.stored_at), ListEntry::File(description::of_old_version(inode, name, old)))
         }
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
     let (removed_ms, left_ms) = (whole_milliseconds(grace.age(key.at)), whole_milliseconds(grace.left(key)));
-    Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms }))
+    let written_ms = written.map(|time| whole_milliseconds(grace.age(time))).into();
+    Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms, written_ms }))
 }
 
-/// Ends the grace period of some of the items with these names. Passes over those that the caller may not manage.
+/// Ends the grace period of some of the items with these names. Passes over those that the caller may not manage, and
+/// those that are too young for a user. Fails if only young ones are left.
 pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, MetadataError> {
     if request.prefix.len() > NAME_BYTES_MAX + 1 {
         return Err(Refusal::Malformed.into());
@@ -117,7 +117,11 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
     let (mut purged, mut room) = (Purged::default(), FREED_VERSIONS_PER_ENTRY_MAX);
     let (mut names, mut keys) = (RemovedNames::new(&request.prefix, request.whole_name, None), Vec::new());
     let (requester, mut passed) = (Requester::of(tx)?, 0);
-    while let Some((_, key)) = names.next(&tx.state)? {
+    let (grace, after_ms) = (RemovalGrace::read(&tx.state, tx.counters.time)?, tx.cluster()?.settings.purge_after_ms);
+    let mut young = 0;
+    while young <= PURGE_PASSED_MAX
+        && let Some((_, key)) = names.next(&tx.state)?
+    {
         if !requester.is_privileged
             && !requester.below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?.has(Right::Manage)
         {
@@ -127,12 +131,21 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
             }
             continue;
         }
+        if !requester.is_privileged && whole_milliseconds(grace.age(key.at)) < after_ms {
+            young += 1;
+            continue;
+        }
         purged.more = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
         if purged.more {
             break;
         }
         keys.push(key);
     }
+    if young > 0 && keys.is_empty() {
+        return Err(Refusal::TooYoungToPurge { after_ms }.into());
+    }
+    // The next request reports the young ones.
+    purged.more |= young > 0;
     for key in keys {
         if room == 0 {
             return Ok(Purged { more: true, ..purged });
@@ -163,7 +176,7 @@ pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, room: &mut usize) -> Result<bool, MetadataError> {
     let record = CHARGES.referred(&tx.state, directory)?;
     let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
-    if !usage::has_excess_trash(tx.get(QUOTAS, directory)?, charges.trash) {
+    if !usage::has_excess_trash(account::lowest_limits(&tx.state, directory)?, charges.trash) {
         return Ok(false);
     }
     let oldest = TRASH_BELOW.range((directory, record.first_trash)..=(directory, u64::MAX)).rows(&tx.state, 1)?.pop();
@@ -185,14 +198,14 @@ fn purge_item(
         TrashItem::Version(VersionId { inode, created }) => {
             let old = OldVersion { trash: new, ..OLD_VERSIONS.referred(&tx.state, (inode, created))? };
             tx.put(OLD_VERSIONS, (inode, created), &old);
-            Some(old.version.size).filter(|_| item.origin.is_some())
+            Some(old.version.removed_bytes()).filter(|_| item.origin.is_some())
         }
         TrashItem::Entry(target) => {
             let id = target.inode();
             let Some(record) = tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key)) else {
                 return Ok(());
             };
-            let size = record.version().map(|version| version.size);
+            let size = record.version().map(VersionRecord::removed_bytes);
             inodes::put(tx, id, &InodeRecord { place: InodePlace::Trash(new), ..record })?;
             let versions = OLD_VERSIONS.range((id, CommitNumber(0))..=(id, CommitNumber(u64::MAX)));
             let versions = versions.rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;

@@ -2,6 +2,7 @@
 
 use super::path::NameLookup;
 use super::{entries, path, removal};
+use crate::meta::inode::facts::{self, Facts, Origin};
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::Transaction;
@@ -16,15 +17,17 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
         NameLookup::Free(_) => {
             let id = tx.draw_inode();
             let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
-            (id, inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true))
+            let parent = first.directory;
+            let empty =
+                inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true);
+            (id, Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?.of(empty))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
             let (mut record, state) = inodes::referred_directory(&tx.state, id)?;
             if !state.is_kept || attributes.mode.is_some() {
                 let FileAttributes { modified, accessed, mode, owner, .. } = attributes;
-                record.attributes =
-                    AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false }
-                        .apply(record.attributes);
+                let change = AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false };
+                facts::change(tx, &mut record, change);
                 record.body = InodeBody::Directory(DirectoryState { is_kept: true, ..state });
                 record.touch(tx.request.time);
             }

@@ -6,6 +6,7 @@
 use super::{former_name, path};
 use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
+use crate::meta::inode::facts::{Facts, Origin};
 use crate::meta::inode::inodes;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES, Transaction};
@@ -38,7 +39,8 @@ pub fn add(
                 let state = DirectoryState { longest, deepest, ..DirectoryState::default() };
                 insert(tx, &first, EntryTarget::Directory(inner), Some(state), path.parents)?;
                 let (place, now) = (InodePlace::Linked { first, count: 1 }, tx.request.time);
-                let empty = inodes::new_directory(place, now.into(), now, false);
+                let facts = Facts::stated(now.into()).complete(tx, Origin::Directory, directory, None)?;
+                let empty = facts.of(inodes::new_directory(place, now.into(), now, false));
                 inodes::put(tx, inner, &InodeRecord { body: InodeBody::Directory(state), ..empty })?;
                 inner
             }

@@ -1,20 +1,15 @@
 //! Gives an existing inode a name: a hard link, or the return of a file or directory from the trash.
 
 use super::path::NameLookup;
-use super::{deleted, entries, path, removal};
+use super::{deleted, entries, path, removal, versioning};
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, description, hold, inodes, mark, trash, usage};
-use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Link, Retention, TrashItem, TrashKey};
-use crate::meta::state::{REMOVED, TRASH, Transaction};
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
+use crate::meta::state::Transaction;
+use crate::meta::table::MetadataError;
 use crate::model::{ListEntry, MakeLink, Parents, RemovalReason};
-use crate::name::NameBytes;
 use crate::refusal::Refusal;
-use std::cmp::Reverse;
-
-/// Number of the latest removals of a name among which a restored one is looked for.
-const REMOVALS_SEARCHED: usize = 16;
 
 /// Adds a name to an inode.
 pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, MetadataError> {
@@ -33,6 +28,9 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     }
     let target = if directory.is_some() { EntryTarget::Directory(id) } else { EntryTarget::File(id) };
     match path::look(&tx.state, path)? {
+        NameLookup::Free(_) if versioning::uncover(tx, (id, &record), path)? => {
+            return Ok(description::entry(id, path.name.clone(), inodes::referred(&tx.state, id)?));
+        }
         NameLookup::Free(_) => {}
         NameLookup::Found(_, present) if replaces && present == target => {
             return Ok(description::entry(id, path.name.clone(), record));
@@ -54,8 +52,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     // Other removed names of the file stay in the trash, so that they can be restored too.
     let restored = match record.place {
         InodePlace::Trash(key) if directory.is_some() => Some(key),
-        InodePlace::Trash(key) => removal_of(tx, &link, target)?.or(Some(key)),
-        _ => removal_of(tx, &link, target)?,
+        InodePlace::Trash(key) => trash::removal_of(tx, &link, target)?.or(Some(key)),
+        _ => trash::removal_of(tx, &link, target)?,
     };
     restored.map(|key| trash::take(tx, key)).transpose()?;
     record.place = match record.place {
@@ -70,20 +68,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     if let Some(state) = directory {
         record.body = InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
     }
-    record.touch(tx.request.time);
+    inodes::stamp_name(tx, &mut record);
     inodes::put(tx, id, &record)?;
     Ok(description::entry(id, path.name.clone(), record))
-}
-
-/// Returns the item of the trash that says that a file had this name.
-fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
-    let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
-    let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
-    for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
-        let key = TrashKey { retention: Retention::Grace, at, number };
-        if TRASH.referred(&tx.state, key)?.item == TrashItem::Entry(file) {
-            return Ok(Some(key));
-        }
-    }
-    Ok(None)
 }

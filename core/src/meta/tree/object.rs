@@ -4,14 +4,14 @@ use super::path::{self, NameLookup};
 use super::versioning::{self, VersionRow};
 use crate::id::{InodeId, Revision};
 use crate::meta::inode::inodes;
-use crate::meta::record::{InodeRecord, KeptItem, KeptVersion, ObjectRecord, VersionRecord};
+use crate::meta::record::{InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     BucketInfo, BucketRefusal, Digests, Etag, EtagPattern, FileType, ObjectCondition, ObjectKey, ObjectVersion,
     StoredObject, Versioning,
 };
 use crate::refusal::Refusal;
-use crate::time::{FileTime, WallTime};
+use crate::time::{ClusterTime, FileTime, WallTime};
 use crate::wire::metadata::ObjectSummary;
 
 /// A version of an object, or a delete marker.
@@ -22,13 +22,17 @@ pub struct FoundObject {
     pub row: Option<VersionRow>,
     /// Its file or directory; absent for a delete marker.
     pub inode: Option<(InodeId, InodeRecord)>,
+    /// The last time at which it got its key by a move, a link or a restore: its own, or that of a directory above it.
+    pub moved: Option<NameTime>,
 }
 
 impl FoundObject {
     /// Returns what has a name in the tree, if it is a regular file or a directory that stays when it is empty.
-    pub fn current(id: InodeId, record: InodeRecord) -> Option<FoundObject> {
+    /// `above` is the result of [`path_time`].
+    pub fn current(id: InodeId, record: InodeRecord, above: Option<NameTime>) -> Option<FoundObject> {
+        let moved = above.max(*record.named);
         let is_object = record.directory().map_or(record.attributes.file_type == FileType::Regular, |it| it.is_kept);
-        is_object.then_some(FoundObject { is_latest: true, row: None, inode: Some((id, record)) })
+        is_object.then_some(FoundObject { is_latest: true, row: None, inode: Some((id, record)), moved })
     }
 
     /// Returns the version that a row stands for.
@@ -37,7 +41,8 @@ impl FoundObject {
             KeptItem::File(id) => Some((id, inodes::referred(view, id)?)),
             KeptItem::Marker { .. } => None,
         };
-        Ok(FoundObject { is_latest, row: Some(row), inode })
+        let moved = inode.as_ref().and_then(|(_, file)| *file.named);
+        Ok(FoundObject { is_latest, row: Some(row), inode, moved })
     }
 
     /// Returns its bytes, if it is a file.
@@ -69,11 +74,18 @@ impl FoundObject {
         Some(record.version().map_or(Digests { etag: Etag::EMPTY, checksum: None }, |bytes| digests_of(*id, bytes)))
     }
 
-    /// Returns when it was stored, and by whom. That is not known of a directory.
+    /// Returns the cluster time since which a file has had its bytes under its key.
+    pub fn since(&self) -> Option<ClusterTime> {
+        self.bytes().map(|bytes| bytes.stored_at).max(self.bytes().and(self.moved).map(|moved| moved.since))
+    }
+
+    /// Returns when it was stored or moved here, and who has stored it. That is not known of a directory.
     fn origin(&self) -> (FileTime, Option<&str>) {
         match (&self.row, self.bytes()) {
             (Some((_, KeptVersion { item: KeptItem::Marker { created, user, .. }, .. })), _) => (*created, Some(user)),
-            (_, Some(bytes)) => (bytes.committed_at, Some(&bytes.user)),
+            (_, Some(bytes)) => {
+                (self.moved.iter().fold(bytes.committed_at, |time, moved| time.max(moved.at)), Some(&bytes.user))
+            }
             _ => (self.inode.as_ref().map(|(_, record)| record.changed).unwrap_or_default(), None),
         }
     }
@@ -121,12 +133,24 @@ pub fn digests_of(inode: InodeId, bytes: &VersionRecord) -> Digests {
     })
 }
 
+/// Returns when one of the directories above a key was last moved to its place in the bucket.
+pub fn path_time(view: &dyn StateReader, bucket: InodeId, key: &[u8]) -> Result<Option<NameTime>, StateError> {
+    let (mut components, mut directory, mut newest) = (key.split(|byte| *byte == b'/'), bucket, None);
+    components.next_back();
+    for component in components {
+        let Some(inner) = path::directory_in(view, directory, component)? else { break };
+        (directory, newest) = (inner, newest.max(*inodes::referred(view, inner)?.named));
+    }
+    Ok(newest)
+}
+
 /// Returns the current version of a key, if there is one.
 pub fn current(view: &dyn StateReader, key: &ObjectKey) -> Result<Option<FoundObject>, MetadataError> {
     let NameLookup::Found(_, target) = path::look(view, &key.path())? else { return Ok(None) };
     let record = inodes::referred(view, target.inode())?;
     let is_of_kind = record.directory().is_some() == key.is_directory;
-    Ok(FoundObject::current(target.inode(), record).filter(|_| is_of_kind))
+    let above = path_time(view, key.bucket, key.name.as_bytes())?;
+    Ok(FoundObject::current(target.inode(), record, above).filter(|_| is_of_kind))
 }
 
 /// Returns a version of a key, or else its latest one, if there is one.

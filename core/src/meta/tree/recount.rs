@@ -71,6 +71,8 @@ fn of_entry(
     })
 }
 
-fn truncated(TreeUsage { files, directories, marked, linked, bytes, stored_bytes }: TreeUsage) -> [u64; 6] {
-    [files, directories, marked, linked, bytes, stored_bytes].map(|sum| sum as u64)
+/// Returns what is compared. The cursor has six numbers, so two sums share the last one.
+fn truncated(usage: TreeUsage) -> [u64; 6] {
+    let TreeUsage { files, directories, marked, linked, bytes, stored_bytes, unused_bytes } = usage;
+    [files, directories, marked, linked, bytes, stored_bytes.wrapping_add(*unused_bytes << 32)].map(|sum| sum as u64)
 }

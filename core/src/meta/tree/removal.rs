@@ -2,6 +2,7 @@
 //! file becomes an older version instead, whichever request removes its name.
 
 use super::{entries, path, versioning};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
@@ -49,10 +50,17 @@ pub fn unlink(
     let (id, record) = (target.inode(), inodes::referred(&tx.state, target.inode())?);
     let bucket = if record.version().is_some() { bucket::versioned_above(tx, link.directory)? } else { None };
     let Some(bucket) = bucket else { return discard(tx, link, (target, record), reason, parents) };
-    let key = versioning::key_of(&bucket, &description::whole_name(&tx.state, link)?, record.attributes.file_type);
+    let name = description::whole_name(&tx.state, link)?;
+    let key = versioning::key_of(&bucket, &name, record.attributes.file_type);
     let marked = mark::above(&tx.state, link.directory)?;
     let record = match &key {
         Some(key) if versioning::keeps(&bucket, &record) => {
+            // The item only lists the name for `undelete`. The version does not go with it.
+            if tx.has(Behaviour::RestoresVersions) {
+                let origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
+                let item = TrashRecord { origin, ..TrashRecord::new(TrashItem::Entry(target), marked.clone()) };
+                trash::add(tx, Retention::Grace, &item);
+            }
             entries::remove(tx, link, target, parents)?;
             versioning::keep(tx, key, (id, record), marked.clone())?
         }

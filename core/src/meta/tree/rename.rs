@@ -85,7 +85,7 @@ fn relink(
             usage::add_link(tx, id, new);
         }
     }
-    record.touch(tx.request.time);
+    inodes::stamp_name(tx, &mut record);
     inodes::put(tx, id, &record)?;
     Ok(record)
 }

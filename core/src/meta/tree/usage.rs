@@ -3,15 +3,16 @@
 use super::{path, replication};
 use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
+use crate::meta::inode::quota::ApplyingQuota;
 use crate::meta::inode::usage::{self, QuotaUsage};
-use crate::meta::inode::{inodes, mark, quota};
-use crate::meta::record::{Amount, Charges, InodeRecord, saturated};
-use crate::meta::state::{QUOTAS, SUBDIRECTORIES};
+use crate::meta::inode::{account, inodes, mark, quota};
+use crate::meta::record::{Amount, Charges, InodeRecord, MarkedDirectories, saturated};
+use crate::meta::state::{ACCOUNTS, QUOTAS, SUBDIRECTORIES};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
-use crate::model::Quota;
 use crate::wire::metadata::{
     ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage, Usage, UsagePage,
 };
+use std::collections::BTreeSet;
 
 /// What applies to writes to a file or below a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,19 +63,27 @@ pub fn list_quotas(
     request: &ListQuotas,
     is_shown: impl Fn(InodeId) -> Result<bool, StateError>,
 ) -> Result<QuotaPage, StateError> {
-    let rows = QUOTAS.range(..).after_key(request.after).rows(view, LIST_PAGE_MAX)?;
+    let mut ids = BTreeSet::from_iter(QUOTAS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
+    ids.extend(ACCOUNTS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
     let (mut quotas, mut room, mut last) = (Vec::new(), PageBudget::new(u32::MAX), None);
-    for &(directory, quota) in &rows {
+    for &directory in ids.iter().take(LIST_PAGE_MAX) {
         if inodes::referred(view, directory)?.links() > 0 && is_shown(directory)? {
-            let info = describe(view, directory, quota)?;
-            if !room.take(info.directory.len()) {
+            let mut infos = Vec::new();
+            for applying in quota::of_marked(view, &MarkedDirectories(vec![directory]))? {
+                // The quota of a user is listed once, with its oldest directory.
+                let all = applying.user.as_ref().map(|user| account::directories(view, user)).transpose()?;
+                if all.is_none_or(|all| all.first() == Some(&directory)) {
+                    infos.push(describe(view, applying)?);
+                }
+            }
+            if !infos.iter().all(|info| room.take(info.directory.len())) {
                 return Ok(QuotaPage { quotas, next: last });
             }
-            quotas.push(info);
+            quotas.extend(infos);
         }
         last = Some(directory);
     }
-    Ok(QuotaPage { quotas, next: last.filter(|_| rows.len() == LIST_PAGE_MAX) })
+    Ok(QuotaPage { quotas, next: last.filter(|_| ids.len() >= LIST_PAGE_MAX) })
 }
 
 /// Returns the quota of the root, if it has one.
@@ -82,7 +91,10 @@ pub fn list_quotas(
 /// # Errors
 /// The state cannot be read.
 pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateError> {
-    QUOTAS.get(view, InodeId::ROOT)?.map(|quota| describe(view, InodeId::ROOT, quota)).transpose()
+    QUOTAS
+        .get(view, InodeId::ROOT)?
+        .map(|quota| describe(view, ApplyingQuota { directory: InodeId::ROOT, quota, user: None }))
+        .transpose()
 }
 
 /// Returns what applies to writes to a file or below a directory, or `None` if it does not exist.
@@ -111,8 +123,8 @@ fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Res
 
 fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Vec<QuotaInfo>, StateError> {
     let (mut quotas, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
-    for (directory, quota) in quota::of_marked(view, &mark::of_inode(view, id, record)?)? {
-        let info = describe(view, directory, quota)?;
+    for applying in quota::of_marked(view, &mark::of_inode(view, id, record)?)? {
+        let info = describe(view, applying)?;
         if !room.take(info.directory.len()) {
             break;
         }
@@ -121,9 +133,12 @@ fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
     Ok(quotas)
 }
 
-fn describe(view: &dyn StateReader, inode: InodeId, quota: Quota) -> Result<QuotaInfo, StateError> {
-    let (QuotaUsage { used, reserved }, charges) = (QuotaUsage::read(view, inode)?, usage::charges(view, inode)?);
+fn describe(view: &dyn StateReader, applying: ApplyingQuota) -> Result<QuotaInfo, StateError> {
+    let QuotaUsage { used, reserved, unused_bytes } = applying.usage(view)?;
+    let ApplyingQuota { directory: inode, quota, user } = applying;
+    let (directory, charges) = (quota::directory_name(view, inode)?, usage::charges(view, inode)?);
     let shown = |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
     let [used, reserved, trash] = [used, reserved, charges.trash + charges.purged].map(shown);
-    Ok(QuotaInfo { inode, directory: quota::directory_name(view, inode)?, quota, used, reserved, trash })
+    let (user, unused_bytes) = (user.into(), saturated(unused_bytes).into());
+    Ok(QuotaInfo { inode, directory, quota, used, reserved, trash, user, unused_bytes })
 }

@@ -4,17 +4,21 @@
 //! name, the first row is a delete marker. A key has at most one null version.
 
 use super::entries;
+use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
-use crate::meta::inode::{inodes, kept_index, mark, retention, trash, usage};
+use crate::meta::inode::{bucket, description, inodes, kept_index, mark, retention, trash, usage};
 use crate::meta::record::{
     EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion, MarkedDirectories, Retention,
     TrashItem, TrashOrigin, TrashRecord,
 };
 use crate::meta::state::{INODES, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{BucketInfo, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning};
+use crate::model::{BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning};
 use crate::name::FileName;
 use std::cmp::Reverse;
+
+/// A restore looks for its version among this many rows of the key.
+const UNCOVERED_ROWS_MAX: usize = 256;
 
 /// A row, after the commit that has created its version.
 pub type VersionRow = (CommitNumber, KeptVersion);
@@ -120,12 +124,37 @@ pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), M
     if let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) = latest(&tx.state, key, 1)?.pop() {
         delete(tx, key, &row);
         let first = entries::add(tx, &key.path(), EntryTarget::File(id), None)?;
+        if tx.has(Behaviour::RestoresVersions) {
+            trash::removal_of(tx, &first, EntryTarget::File(id))?.map(|item| trash::take(tx, item)).transpose()?;
+        }
         let mut file =
             InodeRecord { place: InodePlace::Linked { first, count: 1 }, ..inodes::referred(&tx.state, id)? };
         file.touch(tx.request.time);
         inodes::put(tx, id, &file)?;
     }
     Ok(())
+}
+
+/// Makes an older version the current one by removing the delete markers above it. Returns false unless `path` is its free name,
+/// and only markers are newer.
+pub fn uncover(
+    tx: &mut Transaction<'_>,
+    (id, file): (InodeId, &InodeRecord),
+    path: &FilePath,
+) -> Result<bool, MetadataError> {
+    let InodePlace::Kept(marked) = &file.place else { return Ok(false) };
+    let bucket = bucket::versioned_among(&tx.state, marked)?.filter(|_| tx.has(Behaviour::RestoresVersions));
+    let start = description::whole_name_of(&tx.state, path.start, &inodes::referred(&tx.state, path.start)?)?;
+    let name = FileName::new(&start[..]).map_or(Ok(path.name.clone()), |start| start.join(path.name.as_bytes()));
+    let is_inside =
+        |(bucket, name): &(BucketInfo, FileName)| name.as_bytes().starts_with(&bucket.name.directory().prefix());
+    let Some((bucket, name)) = bucket.zip(name.ok()).filter(is_inside) else { return Ok(false) };
+    let Some(key) = key_of(&bucket, &name, file.attributes.file_type) else { return Ok(false) };
+    let mut rows = latest(&tx.state, &key, UNCOVERED_ROWS_MAX)?;
+    let newest = rows.iter().position(|(_, row)| matches!(row.item, KeptItem::File(_)));
+    let Some(markers) = newest.filter(|at| rows[*at].1.item == KeptItem::File(id)) else { return Ok(false) };
+    rows.drain(..markers).try_for_each(|marker| remove(tx, &bucket, &key, marker, false))?;
+    restore_latest(tx, &key).map(|()| true)
 }
 
 /// Moves an older version or a part to the trash. Without an `origin`, nobody can restore it.

@@ -204,7 +204,7 @@ impl Rules {
     fn ends_version(&self, tx: &Transaction<'_>, key: &ObjectKey, found: &FoundObject) -> Result<bool, MetadataError> {
         let mut rules = self.enabled.iter().filter(|rule| selects(&rule.filter, key, found));
         let Some((number, row)) = &found.row else {
-            return Ok(found.bytes().is_some_and(|bytes| rules.any(|rule| self.has_expired(rule, bytes.stored_at))));
+            return Ok(found.since().is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
         };
         if found.is_latest {
             let is_due = rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));

@@ -1,6 +1,7 @@
 //! Requests that show users and grants.
 
 use super::{FileTarget, Principal, Rights};
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,10 @@ pub struct UserInfo {
     pub groups: Vec<String>,
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
+    /// The settings of the user.
+    pub settings: Added<2, super::UserSettings>,
+    /// The directory that counts as its home for its quota.
+    pub home: Added<2, Option<crate::id::InodeId>>,
 }
 
 /// Lists the next grants of a user or group. Users can list their own and those of their groups. The reply is empty if there

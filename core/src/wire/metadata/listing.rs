@@ -1,6 +1,7 @@
 //! Requests that list files, directories, or open uploads.
 
 use super::{FileTarget, ListEntry, RemovalReason, Rights};
+use crate::format::Added;
 use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::{FileName, NameBytes};
 use crate::unit::ChunkSize;
@@ -96,6 +97,8 @@ pub struct DeletedFile {
     pub removed_ms: u64,
     /// For how much longer the file can be restored, in milliseconds of cluster time.
     pub left_ms: u64,
+    /// Time since the last change of its bytes, in milliseconds of cluster time. Absent for a directory.
+    pub written_ms: Added<2, Option<u64>>,
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

@@ -5,6 +5,7 @@ use super::{
     CorsRule, Digests, ExtendedAttributes, FileInfo, ForwardRequest, GroupPage, Multipart, MultipartId, ObjectKey,
     ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
 };
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::AWAITED_CHANGE_AGE_MAX_MS;
 use crate::position::LeadershipId;
@@ -110,6 +111,8 @@ pub struct FoundBucket {
     pub public: BucketAcl,
     /// Its CORS rules. Browsers ask for them without a key.
     pub cors: Vec<CorsRule>,
+    /// True if the caller has no right to list the bucket, but a grant on a directory in it.
+    pub has_grant_below: Added<2, bool>,
 }
 
 /// Requests all settings of a bucket. Needs `manage` on it.
@@ -238,6 +241,8 @@ pub struct KeyPage<T> {
     /// If present, the next page begins after this key and not after the last item. The page has passed over many files that are no
     /// objects.
     pub passed: Option<String>,
+    /// The first file that the page has passed because it is no object: a link or a special file, or a name that is not UTF-8.
+    pub hidden: Added<2, Option<crate::name::NameBytes>>,
 }
 
 /// Lists the current objects. Symbolic links, special files and names that are not UTF-8 are no objects.

@@ -103,6 +103,10 @@ pub struct QuotaInfo {
     pub reserved: QuotaAmount,
     /// Its items of the trash. They do not count against the quota.
     pub trash: QuotaAmount,
+    /// If present, the quota and the usage are those of this user, and cover its other directories too.
+    pub user: Added<2, Option<String>>,
+    /// The unused parts of the blobs of edited files, in bytes. They may reach twice the quota.
+    pub unused_bytes: Added<2, u64>,
 }
 
 /// An amount of what quotas limit.

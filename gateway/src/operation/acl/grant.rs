@@ -80,7 +80,7 @@ impl<'a> AclHeaders<'a> {
     }
 }
 
-/// Returns the grants of an ACL in XML. It must leave the owner as it is, with all rights.
+/// Returns the grants of an ACL in XML. It must not name another owner.
 pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -> S3Result<BucketAcl> {
     if document.owner.as_ref().and_then(|named| named.id.as_deref()).is_some_and(|named| named != owner) {
         return Err(s3_error!(AccessDenied, "an ACL cannot change the owner"));
@@ -98,11 +98,7 @@ pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -
         };
         grants.push((parse_grantee(kind, value.as_deref().unwrap_or_default())?, permission.as_str()));
     }
-    let acl = combine(&grants)?;
-    if acl.get(&Principal::User(owner.to_owned())) != Some(&Rights::ALL) {
-        return Err(s3_error!(NotImplemented, "an ACL must give FULL_CONTROL to the owner of the bucket"));
-    }
-    Ok(acl)
+    combine(&grants)
 }
 
 fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {

@@ -1,6 +1,7 @@
 //! Reads a bucket policy, and returns the grants that it stands for.
 //!
-//! A grant can only allow, has no condition, and covers a whole directory. A policy that needs more is refused as a whole, with
+//! A grant can only allow, and covers a whole directory. Its only condition is the directory of a listing.
+//! A policy that needs more is refused as a whole, with
 //! `NotImplemented` and the name of the element. Invalid policies get `MalformedPolicy`.
 
 use super::action::{self, Action};
@@ -34,6 +35,7 @@ struct Statement {
     principal: Option<Principals>,
     action: Option<Several<String>>,
     resource: Option<Several<String>>,
+    condition: Option<BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
@@ -122,7 +124,7 @@ fn add(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Re
     match (statement.effect.as_str(), statement.others.keys().next().map(String::as_str)) {
         ("Allow", None) => {}
         ("Allow", Some("NotPrincipal")) => return Err(s3_error!(MalformedPolicy, "Allow cannot have a NotPrincipal")),
-        ("Allow", Some(element @ ("Condition" | "NotAction" | "NotResource"))) => {
+        ("Allow", Some(element @ ("NotAction" | "NotResource"))) => {
             return Err(s3_error!(NotImplemented, "{element} is not supported in a policy"));
         }
         ("Allow", Some(element)) => return Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}")),
@@ -147,6 +149,19 @@ fn add(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Re
         }
         actions.extend(named);
     }
+    if let Some(condition) = &statement.condition {
+        let lists = resources == [Resource::Bucket].into() && actions.iter().all(|action| action.is_about_bucket());
+        let directories = listed_directories(condition).filter(|_| lists).ok_or_else(|| {
+            s3_error!(NotImplemented, "Condition is not supported in a policy, except for the s3:prefix of a listing")
+        })?;
+        for below in directories {
+            for principal in &principals {
+                allowances.entry((below.clone(), principal.clone())).or_default().actions.extend(&actions);
+                check_count(allowances)?;
+            }
+        }
+        return Ok(());
+    }
     let has_all = patterns.items().iter().any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
     for resource in &resources {
         for principal in &principals {
@@ -155,12 +170,40 @@ fn add(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Re
             allowed.actions.extend(actions.iter().filter(|action| applies(**action, resource)));
             allowed.has_all_on_bucket |= has_all && *resource == Resource::Bucket;
             allowed.has_all_on_objects |= has_all && *resource != Resource::Bucket;
-            if allowances.len() > POLICY_GRANTS_MAX {
-                return Err(s3_error!(MalformedPolicy, "a policy stands for at most {POLICY_GRANTS_MAX} grants"));
-            }
+            check_count(allowances)?;
         }
     }
     Ok(())
+}
+
+fn check_count(allowances: &Allowances) -> S3Result<()> {
+    if allowances.len() > POLICY_GRANTS_MAX {
+        return Err(s3_error!(MalformedPolicy, "a policy stands for at most {POLICY_GRANTS_MAX} grants"));
+    }
+    Ok(())
+}
+
+/// Returns the directories in a condition that has nothing but the prefixes of a listing. `None` among them is the whole bucket.
+fn listed_directories(
+    condition: &BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>,
+) -> Option<Vec<Option<FileName>>> {
+    let (operator, keys) = condition.first_key_value().filter(|_| condition.len() == 1)?;
+    let prefixes = keys
+        .get("s3:prefix")
+        .filter(|_| keys.len() == 1 && ["StringEquals", "StringLike"].contains(&operator.as_str()))?;
+    let directory = |prefix: &serde_json::Value| match prefix.as_str()? {
+        "" => Some(None),
+        prefix => {
+            directory_of(prefix.strip_suffix('*').filter(|_| operator == "StringLike").unwrap_or(prefix)).map(Some)
+        }
+    };
+    prefixes.items().iter().map(directory).collect()
+}
+
+/// Returns the directory that the beginning of keys stands for. `mc` writes `logs` for `logs/`, and that allows no more than this.
+fn directory_of(beginning: &str) -> Option<FileName> {
+    let is_literal = !beginning.contains(['*', '?']) && !beginning.contains("${");
+    FileName::new(beginning.strip_suffix('/').unwrap_or(beginning)).ok().filter(|_| is_literal)
 }
 
 fn applies(action: Action, resource: &Resource) -> bool {
@@ -201,13 +244,12 @@ fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
         return Err(s3_error!(MalformedPolicy, "the resource {text:?} is not in this bucket"));
     }
     // A `*` for the bucket also matches slashes, so `*/logs/*` would mean `logs` at any depth.
-    let is_literal = |directory: &&str| named == bucket && !directory.contains(['*', '?']) && !directory.contains("${");
     match keys {
         None if named == bucket => Ok(vec![Resource::Bucket]),
         None => Ok(vec![Resource::Bucket, Resource::Objects(None)]),
         Some("*") => Ok(vec![Resource::Objects(None)]),
-        Some(keys) => match keys.strip_suffix("/*").filter(is_literal).map(FileName::new) {
-            Some(Ok(directory)) => Ok(vec![Resource::Objects(Some(directory))]),
+        Some(keys) => match keys.strip_suffix('*').filter(|_| named == bucket).and_then(directory_of) {
+            Some(directory) => Ok(vec![Resource::Objects(Some(directory))]),
             _ => Err(s3_error!(
                 NotImplemented,
                 "the resource {text:?} is not supported; it must be a whole directory, such as logs/*"
@@ -265,7 +307,7 @@ mod tests {
 
     #[test]
     fn what_no_grant_can_say_is_refused() {
-        for resource in ["b/key", "b/start*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"] {
+        for resource in ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"] {
             assert_eq!(check(allow(&["s3:GetObject"], &[resource]), false), "NotImplemented", "{resource}");
         }
         for resource in ["other/*", "b"] {

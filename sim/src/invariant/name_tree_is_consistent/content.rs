@@ -62,6 +62,7 @@ fn check_extents(tables: &StateTables, StoredVersion { id, record, .. }: StoredV
         shares.entry((id.created, blob)).or_default().current += span.length;
     }
     totals.stored_bytes = shares.keys().filter_map(|(_, blob)| length(*blob)).sum();
+    *totals.unused_bytes = record.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
     for (_, extent) in tables.displaced_of(record) {
         shares.entry((id.created, extent.blob)).or_default().displaced += extent.span.length;
     }

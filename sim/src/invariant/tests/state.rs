@@ -140,7 +140,16 @@ impl StateTables {
         let (id, trash) = (version.id(inode), trash_key(self.trash.len() as u64));
         self.trash.insert(trash, TrashRecord::new(TrashItem::Version(id), Default::default()));
         self.old_revisions.insert((id, version.commit));
-        self.old_versions.insert(id, OldVersion { version, attributes: FileTime(0).into(), redundancy: THREE, trash });
+        self.old_versions.insert(
+            id,
+            OldVersion {
+                extended: Default::default(),
+                version,
+                attributes: FileTime(0).into(),
+                redundancy: THREE,
+                trash,
+            },
+        );
     }
 
     /// Sets the extents of the current version of a file, and what is derived from them.
@@ -201,7 +210,14 @@ pub fn linked(directory: InodeId, component: &str) -> InodePlace {
 }
 
 fn inode(place: InodePlace, body: InodeBody) -> InodeRecord {
-    InodeRecord { attributes: FileTime(0).into(), changed: FileTime(5), extended: Default::default(), place, body }
+    InodeRecord {
+        named: Default::default(),
+        attributes: FileTime(0).into(),
+        changed: FileTime(5),
+        extended: Default::default(),
+        place,
+        body,
+    }
 }
 
 pub fn directory(place: InodePlace, state: DirectoryState) -> InodeRecord {

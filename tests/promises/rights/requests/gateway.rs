@@ -28,6 +28,7 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
         ("none" | "anonymous", "list_buckets", _) => is_denied || answer.as_deref() == Ok("[]"),
         ("none", ..) => is_denied || is_hidden,
         (_, "find_bucket", _) => answer.is_ok(),
+        ("reader" | "writer", "list_buckets", _) => answer.as_ref().is_ok_and(|reply| reply.contains(SECRET)),
         (_, _, Requirement::User) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
         ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => is_denied || is_hidden,
         // The path of a signer's upload begins at a bucket.

@@ -51,3 +51,40 @@ assert urllib.request.urlopen(url).read() == b"text"
 s3.delete_objects(Bucket="boto", Delete={"Objects": [{"Key": "note"}, {"Key": "copy"}]})
 assert error_of(s3.get_object, Key="note") == "NoSuchKey"
 assert error_of(s3.delete_bucket) == "BucketNotEmpty"
+
+# With its defaults, boto3 signs links and forms with Signature Version 2. Python sends headers in Latin-1.
+usual = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], region_name="us-east-1")
+
+
+def status_of(url, **arguments):
+    try:
+        return urllib.request.urlopen(urllib.request.Request(url, **arguments)).status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def link(operation, seconds=60, **arguments):
+    url = usual.generate_presigned_url(operation, {"Bucket": "boto", "Key": "linked", **arguments}, seconds)
+    assert "AWSAccessKeyId=" in url, url
+    return url
+
+
+upload = {"method": "PUT", "data": b"linked", "headers": {"Content-Type": "text/plain"}}
+assert status_of(link("put_object", ContentType="text/plain", Metadata={"a": "b"}), **upload) == 200
+assert status_of(link("get_object")) == 200 and s3.head_object(Bucket="boto", Key="linked")["Metadata"] == {"a": "b"}
+for forged in ["&attributes", "&retention=1", "&acl&acl", "&x-amz-meta-c=d", "&tagging"]:
+    assert status_of(link("get_object") + forged) in (400, 403), forged
+assert status_of(link("get_object", -5)) == status_of(link("get_object", 8 * 86400)) == 403
+
+form = usual.generate_presigned_post("boto", "formed", ExpiresIn=60)
+assert "signature" in form["fields"], form
+parts = [f'--edge\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n' for name, value in form["fields"].items()]
+parts.append('--edge\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\nformed\r\n--edge--\r\n')
+headers = {"Content-Type": "multipart/form-data; boundary=edge"}
+assert status_of(form["url"], data="".join(parts).encode(), headers=headers) == 204 and read("formed") == b"formed"
+
+usual.put_object(Bucket="boto", Key="named", Body=b"x", ContentDisposition='attachment; filename="\u00fc.txt"')
+assert usual.head_object(Bucket="boto", Key="named")["ContentDisposition"].encode("latin-1") in (
+    b'attachment; filename="\xfc.txt"',
+    b'attachment; filename="\xc3\xbc.txt"',
+)

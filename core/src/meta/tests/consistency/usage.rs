@@ -41,6 +41,7 @@ impl Tables {
                 (own.files, own.linked) = (1, (record.links() > 1).into());
                 if record.first_link() == Some(&Link { directory: *directory, component: component.clone() }) {
                     (own.bytes, own.stored_bytes) = (version.size.into(), version.totals().stored_bytes.into());
+                    *own.unused_bytes = version.totals().unused_bytes.unwrap_or(0).into();
                 }
             } else {
                 (own.directories, own.marked) = (1, record.is_marked().into());

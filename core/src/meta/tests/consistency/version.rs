@@ -63,6 +63,8 @@ impl Tables {
         for (_, extent) in self.displaced.iter().filter(|(key, _)| key.0 == version.created) {
             shares.entry(extent.blob).or_default().displaced += extent.span.length;
         }
+        *totals.unused_bytes =
+            version.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
         assert_eq!(version.layout, VersionLayout::Extents(totals));
         assert_eq!(ranges, of_version(&self.ranges, version).collect());
         assert_eq!(shares, of_version(&self.shares, version).collect());

@@ -20,7 +20,7 @@ struct Edit {
 pub struct Version {
     created: CommitNumber,
     commit: CommitNumber,
-    content: Content,
+    pub(super) content: Content,
 }
 
 /// An edit in place, an append or a merge.

@@ -92,7 +92,9 @@ impl Model {
                 item.is_purged = true;
                 inodes.extend(item.is_last.then_some(item.inode));
                 if let Some(version) = item.version.as_ref().or(self.files.get(&item.inode)) {
-                    (purged.files, purged.bytes) = (purged.files + 1, purged.bytes + version.size());
+                    let blobs = BTreeSet::from_iter(version.content.blobs());
+                    purged.files += 1;
+                    purged.bytes += blobs.iter().map(|blob| self.uploads[blob].size()).sum::<u64>();
                 }
             }
             self.trash.push(item);

@@ -80,7 +80,7 @@ fn objects_parts_and_deletions_have_limits() {
         let refusal = |refusal: Refusal| Some(refusal).filter(|_| excess > 0);
         let mut object = bucket.object("a", 1);
         object.properties.extended.0.insert("user.a".to_owned(), Vec::new());
-        let room = EXTENDED_ATTRIBUTES_BYTES_MAX - object.properties.extended.bytes();
+        let room = LARGE_ATTRIBUTES_BYTES_MAX - object.properties.extended.bytes();
         object.properties.extended.0.insert("user.a".to_owned(), vec![0; room + excess]);
         assert_eq!(bucket.put_with(object).err(), refusal(Refusal::TooLarge));
 

@@ -3,6 +3,8 @@
 use super::super::recovery::recover;
 use super::*;
 use crate::limit::{INDEXED_KEEPERS_PER_ENTRY, LIST_PAGE_MAX, PURGE_DELAY_MS};
+use crate::meta::record::{InodePlace, InodeRecord, Retention};
+use crate::meta::state::INODES;
 use crate::repair::FileStatus;
 
 const BYTES: u64 = 10;
@@ -249,6 +251,14 @@ fn the_copies_of_a_blob_fall_when_its_most_demanding_keeper_goes() {
     }
 }
 
+/// Returns the number of files that only the trash keeps. It also lists older versions.
+fn deleted_files(kept: &Kept) -> usize {
+    let is_deleted =
+        |record: &InodeRecord| matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Grace);
+    let inodes = INODES.range(..).rows(&kept.bucket.machine.state, usize::MAX).unwrap();
+    inodes.iter().filter(|(_, record)| record.version().is_some() && is_deleted(record)).count()
+}
+
 #[test]
 fn every_keeper_can_be_given_up_if_it_is_lost() {
     for kind in KeeperKind::ALL {
@@ -264,7 +274,7 @@ fn every_keeper_can_be_given_up_if_it_is_lost() {
         let waits = [None, Some(NodeId(1))].map(|without| kept.count(without).totals.unavailable);
         assert_eq!(waits, [0, (kind == KeeperKind::Displaced).into()], "{kind:?}");
         assert_eq!(
-            kept.bucket.machine.trash().len(),
+            deleted_files(&kept),
             matches!(fate, KeeperFate::Deleted) as usize + (kind == KeeperKind::Trash) as usize
         );
         kept.bucket.machine.wait(delete_grace_ms());
@@ -316,7 +326,7 @@ fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
     (kept.keeper.id, kept.blob) = (KeeperId::Version(file.inode, file.commit), file.blob.unwrap());
     assert_eq!(kept.give_up(&[]), Ok(KeeperFate::Deleted));
     assert_eq!(kept.bucket.versions()[..2], ["d/a=-", "d/a=2"]);
-    assert_eq!(kept.bucket.machine.trash().len(), 1);
+    assert_eq!(deleted_files(&kept), 1);
 }
 
 #[test]

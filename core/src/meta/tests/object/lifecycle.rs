@@ -73,3 +73,24 @@ fn the_log_entry_checks_each_object_again() {
     bucket.machine.as_admin(|machine| machine.apply(command)).unwrap();
     assert_eq!(bucket.versions(), ["replaced=2", "untagged=1"]);
 }
+
+#[test]
+fn a_moved_file_expires_as_if_it_were_new() {
+    let mut bucket = Bucket::new();
+    for key in ["old/file", "old/directory/file", "tmp/stays"] {
+        bucket.put(key, 1);
+    }
+    bucket.machine.wait(30 * DAY_MS);
+    let mut week = LifecycleRule { expiry: Some(ObjectExpiry::Days(7)), ..rule() };
+    week.filter.prefix = "tmp/".to_owned();
+    bucket.change(BucketChange::Lifecycle(vec![week])).unwrap();
+    for name in ["file", "directory"] {
+        let request = move_of(&format!("pics/old/{name}"), &format!("pics/tmp/{name}"));
+        bucket.machine.as_admin(|machine| machine.once(request)).unwrap();
+    }
+    for (days, left) in [(0, 2), (6, 2), (2, 0)] {
+        bucket.machine.wait(days * DAY_MS);
+        bucket.expire();
+        assert_eq!(bucket.versions().len(), left, "after {days} more days");
+    }
+}

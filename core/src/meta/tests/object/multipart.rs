@@ -125,3 +125,16 @@ fn the_upload_of_a_killed_gateway_expires_long_before_one_that_can_be_resumed() 
         assert_eq!(expired_uploads(&machine.state, false, None).unwrap().0, expired);
     }
 }
+
+#[test]
+fn replacing_an_object_in_parts_needs_no_more_quota_than_one_put() {
+    let mut bucket = Bucket::new();
+    let change = Quota { bytes: Some(15), files: None }.into();
+    bucket.machine.as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change })).unwrap();
+    bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap();
+    let (other, upload) = (bucket.start("b"), bucket.start("a"));
+    assert!(matches!(bucket.part(&other, 1, 10), Err(Refusal::QuotaExceeded(_))));
+    bucket.part(&upload, 1, 10).unwrap();
+    assert!(matches!(bucket.part(&upload, 2, 10), Err(Refusal::QuotaExceeded(_))), "the credit is given once");
+    bucket.complete(&upload, &[1]).unwrap();
+}

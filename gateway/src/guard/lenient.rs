@@ -1,0 +1,129 @@
+//! Lets requests pass that other servers accept, and whose headers s3s cannot parse.
+//!
+//! The signature covers the headers as they were sent. So s3s gets such a request twice: first only to check its signature, and
+//! then without the signature, and with headers that it can parse.
+
+use super::{Query, VERSION_2_PARAMETERS};
+use crate::api::PRESIGNED_HEADERS;
+use dfs_transport::lock::Mutex;
+use http::header::{IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE};
+use http::request::Parts;
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use s3s::dto::{Range, Timestamp, TimestampFormat};
+use s3s::route::S3Route;
+use s3s::{Body, S3Request, S3Response, S3Result};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// The headers that an object keeps, whatever their values.
+const STORED_HEADERS: [&str; 6] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+const COPY_DATES: [&str; 2] = ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
+
+/// Stored headers that s3s does not get, as they were sent. A request has them in its extensions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VerbatimHeaders(pub(crate) HeaderMap);
+
+/// Where the trailers of the first pass appear. A request has this in its extensions.
+#[derive(Clone)]
+pub(crate) struct CheckedTrailers(pub(crate) Option<s3s::TrailingHeaders>);
+
+/// Converts stored headers from Latin-1 to UTF-8, and returns them as they were. Python sends the first, and signs the second.
+pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
+    let mut sent = HeaderMap::new();
+    for (name, value) in headers.iter_mut().filter(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
+        let text: String = value.as_bytes().iter().copied().map(char::from).collect();
+        let is_stored = STORED_HEADERS.contains(&name.as_str());
+        if let Ok(converted) = HeaderValue::try_from(text)
+            && (is_stored || name.as_str().starts_with("x-amz-meta-"))
+        {
+            let original = std::mem::replace(value, converted);
+            sent.extend(is_stored.then(|| (name.clone(), original)));
+        }
+    }
+    VerbatimHeaders(sent)
+}
+
+/// Returns each header that s3s would refuse, with its replacement if it has one.
+pub(crate) fn replacements(head: &Parts) -> Vec<(HeaderName, Option<HeaderValue>)> {
+    let reads = head.method == Method::GET || head.method == Method::HEAD;
+    let replacement = |name: &HeaderName, value: &HeaderValue| {
+        let text = value.to_str().ok();
+        let is_date = || text.is_some_and(|text| Timestamp::parse(TimestampFormat::HttpDate, text).is_ok());
+        match name.as_str() {
+            "expires" if !is_date() => Some(None),
+            name if STORED_HEADERS.contains(&name) => text.is_none().then_some(None),
+            // A server may ignore a range, and must ignore a date that is none: RFC 9110, sections 14.2 and 13.1.3.
+            _ if reads && name == RANGE => text.is_none_or(|text| Range::parse(text).is_err()).then_some(None),
+            _ if reads && (name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE) && !is_date() => {
+                Some(text.and_then(usual_date))
+            }
+            name if COPY_DATES.contains(&name) && !is_date() => text.and_then(usual_date).map(Some),
+            _ => None,
+        }
+    };
+    head.headers.iter().filter_map(|(name, value)| Some((name.clone(), replacement(name, value)?))).collect()
+}
+
+/// Converts the older formats of RFC 9110, section 5.6.7, and that of RFC 3339.
+fn usual_date(text: &str) -> Option<HeaderValue> {
+    let internet = || Some(time::OffsetDateTime::from(Timestamp::parse(TimestampFormat::DateTime, text).ok()?).into());
+    let time = httpdate::parse_http_date(text).ok().or_else(internet).filter(|time| *time >= SystemTime::UNIX_EPOCH)?;
+    let mut usual = Vec::new();
+    Timestamp::from(time).format(TimestampFormat::HttpDate, &mut usual).ok()?;
+    usual.try_into().ok()
+}
+
+/// Returns the head for the second pass. `sent` is the result of [`transcode`].
+pub(crate) fn without_signature(head: &Parts, sent: &VerbatimHeaders) -> Parts {
+    let (mut second, mut verbatim) = (head.clone(), HeaderMap::new());
+    for (name, replacement) in replacements(head) {
+        let replaced = match replacement {
+            Some(value) => second.headers.insert(&name, value),
+            None => second.headers.remove(&name),
+        };
+        let kept = sent.0.get(&name).cloned().or(replaced).filter(|_| STORED_HEADERS.contains(&name.as_str()));
+        verbatim.extend(kept.map(|value| (name, value)));
+    }
+    second.headers.remove(http::header::AUTHORIZATION);
+    second.extensions.insert(VerbatimHeaders(verbatim));
+    if let Some(query) = head.uri.query().filter(|_| Query::of(&head.uri).is_presigned()) {
+        // The guard has turned those that stand for headers into headers.
+        let is_signature = |name: &str| {
+            name.to_ascii_lowercase().starts_with("x-amz-")
+                || VERSION_2_PARAMETERS.contains(&name)
+                || PRESIGNED_HEADERS.contains(&name)
+        };
+        let rest = query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_signature));
+        let rest = Vec::from_iter(rest).join("&");
+        second.uri = format!("{}?{rest}", head.uri.path()).parse().unwrap_or(second.uri);
+    }
+    second
+}
+
+/// Takes a request from s3s once its signature is checked.
+#[derive(Clone, Default)]
+pub(crate) struct SignatureCheck(Arc<Mutex<Option<S3Request<Body>>>>);
+
+impl SignatureCheck {
+    /// Returns the request if its signature is right, or if it has none. Its body checks the signatures of its chunks.
+    pub(crate) fn passed(&self) -> Option<S3Request<Body>> {
+        self.0.lock().take()
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Route for SignatureCheck {
+    fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+        true
+    }
+
+    async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
+        Ok(())
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        *self.0.lock() = Some(request);
+        Ok(S3Response::new(Body::empty()))
+    }
+}

@@ -1,0 +1,238 @@
+//! One model of files for all doors and all kinds of places, and a run of random operations against it.
+//!
+//! The tests with real processes include this file too, so it uses only the standard library. `docs/FILES.md` has its rules.
+
+use std::collections::BTreeMap;
+
+/// The mode and the owner of the directory of each place.
+pub const DIRECTORY_MODE: u32 = 0o750;
+pub const DIRECTORY_OWNER: (u32, u32) = (10, 20);
+/// The attribute after `setfacl --set u::rw,u:7:rw,g::r,o::-`.
+pub const ACL: [u8; 44] = [
+    2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255, 255, 16, 0, 6, 0,
+    255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
+];
+/// The user metadata of each PUT. The first describes the bytes.
+pub const METADATA: [&str; 2] = ["mtime", "colour"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Door {
+    Client,
+    /// A shared mount, used by root.
+    Mount,
+    S3,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    Plain,
+    Quota,
+    Bucket,
+    Versioned,
+    /// Each new version gets a retention.
+    Locked,
+}
+
+impl Place {
+    pub const ALL: [Place; 5] = [Place::Plain, Place::Quota, Place::Bucket, Place::Versioned, Place::Locked];
+
+    pub fn directory(self) -> String {
+        format!("doors-{self:?}").to_lowercase()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A mount empties the file and writes it, or creates it with the mode 0644. The others name no mode and no owner.
+    Store,
+    Append,
+    /// To the other name, which it replaces. So does `Copy`.
+    Rename,
+    Copy,
+    Chmod,
+    Chown,
+    /// Sets [`ACL`].
+    SetAcl,
+    Delete,
+    /// Replaces the file, if there is one.
+    Undelete,
+}
+
+/// What each door can do, with the words of the manual.
+pub const CELLS: [(Door, Kind, &str); 15] = [
+    (Door::Client, Kind::Store, "`put --overwrite`"),
+    (Door::Client, Kind::Append, "`append`"),
+    (Door::Client, Kind::Rename, "`mv`"),
+    (Door::Client, Kind::Copy, "`cp`"),
+    (Door::Client, Kind::Delete, "`rm`"),
+    (Door::Client, Kind::Undelete, "`undelete`"),
+    (Door::Mount, Kind::Store, "`>`"),
+    (Door::Mount, Kind::Append, "`>>`"),
+    (Door::Mount, Kind::Rename, "rename(2)"),
+    (Door::Mount, Kind::Chmod, "`chmod`"),
+    (Door::Mount, Kind::Chown, "`chown`"),
+    (Door::Mount, Kind::SetAcl, "`setfacl`"),
+    (Door::Mount, Kind::Delete, "`rm`"),
+    (Door::S3, Kind::Store, "PUT"),
+    (Door::S3, Kind::Delete, "DELETE"),
+];
+
+/// Returns why a cell is refused by design, if it is.
+pub fn refusal(place: Place, door: Door, kind: Kind) -> Option<&'static str> {
+    match (door, kind) {
+        (Door::S3, _) if place < Place::Bucket => Some("no bucket"),
+        (_, Kind::Append) if place >= Place::Versioned => Some("a version never changes"),
+        (_, Kind::Rename) if place >= Place::Versioned => Some("copy and delete"),
+        _ => None,
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Operation {
+    pub door: Door,
+    pub kind: Kind,
+    pub name: &'static str,
+    pub other: &'static str,
+    pub bytes: Vec<u8>,
+    pub mode: u32,
+    pub owner: (u32, u32),
+}
+
+/// What is known about a file. The client shows only the bytes and the mode, and S3 only the bytes and the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    pub bytes: Vec<u8>,
+    pub mode: u32,
+    pub owner: (u32, u32),
+    pub has_acl: bool,
+    /// Those of [`METADATA`] that it has.
+    pub metadata: Vec<&'static str>,
+}
+
+/// The ways to one place.
+pub trait Doors {
+    async fn perform(&mut self, operation: &Operation) -> Result<(), String>;
+    async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String>;
+    /// Returns the bytes of the files, and those of older versions.
+    async fn usage(&mut self) -> Result<(u64, u64), String>;
+}
+
+#[derive(Default)]
+struct Model {
+    files: BTreeMap<&'static str, Facts>,
+    /// What each name has had, the latest last. With true, it stays in the trash when it is restored.
+    trash: BTreeMap<&'static str, Vec<(Facts, bool)>>,
+    /// The bytes of all versions that were ever stored.
+    stored: u64,
+}
+
+impl Model {
+    /// Returns false if the operation must fail, and then changes nothing.
+    fn apply(&mut self, place: Place, operation: &Operation) -> bool {
+        let &Operation { door, kind, name, other, ref bytes, mode, owner } = operation;
+        let (old, has_versions) = (self.files.get(name).cloned(), place >= Place::Versioned);
+        match (kind, old) {
+            _ if refusal(place, door, kind).is_some() => return false,
+            (Kind::Undelete, old) => {
+                let trash = self.trash.entry(name).or_default();
+                let Some((facts, stays)) = trash.last().cloned() else { return false };
+                // A version that is not the newest comes back as a copy.
+                if stays || has_versions && old.is_some() {
+                    self.stored += facts.bytes.len() as u64;
+                } else {
+                    trash.pop();
+                }
+                self.replace(name, Some(facts), false);
+            }
+            (Kind::Store, old) => {
+                let is_same_inode = door == Door::Mount && !has_versions;
+                let mut facts = old.unwrap_or(match door {
+                    Door::Mount => Facts { mode: 0o644, ..Facts::default() },
+                    Door::Client | Door::S3 => {
+                        Facts { mode: DIRECTORY_MODE & 0o666, owner: DIRECTORY_OWNER, ..Facts::default() }
+                    }
+                });
+                facts.metadata.retain(|name| is_same_inode && *name != METADATA[0]);
+                facts.metadata.extend(METADATA.into_iter().filter(|_| door == Door::S3));
+                self.stored += bytes.len() as u64;
+                self.replace(name, Some(Facts { bytes: bytes.clone(), ..facts }), is_same_inode);
+            }
+            (_, None) => return false,
+            (Kind::Delete, Some(_)) => self.replace(name, None, false),
+            (Kind::Rename | Kind::Copy, Some(facts)) => {
+                self.files.retain(|it, _| *it != name || kind == Kind::Copy);
+                self.stored += facts.bytes.len() as u64;
+                self.replace(other, Some(facts), false);
+            }
+            (Kind::Append, Some(mut facts)) => {
+                facts.bytes.extend(bytes);
+                facts.metadata.retain(|name| *name != METADATA[0]);
+                self.files.insert(name, facts);
+            }
+            (Kind::Chmod, Some(facts)) => drop(self.files.insert(name, Facts { mode, ..facts })),
+            (Kind::Chown, Some(facts)) => drop(self.files.insert(name, Facts { owner, ..facts })),
+            (Kind::SetAcl, Some(facts)) => drop(self.files.insert(name, Facts { mode: 0o660, has_acl: true, ..facts })),
+        }
+        true
+    }
+
+    fn replace(&mut self, name: &'static str, new: Option<Facts>, is_same_inode: bool) {
+        self.trash.entry(name).or_default().extend(self.files.remove(name).map(|old| (old, is_same_inode)));
+        self.files.extend(new.map(|facts| (name, facts)));
+    }
+
+    async fn check(&self, doors: &mut impl Doors, place: Place, names: &[&str]) -> Result<(), String> {
+        let open = [Door::Client, Door::Mount, Door::S3]
+            .into_iter()
+            .filter(|door| refusal(place, *door, Kind::Store).is_none());
+        for (door, name) in Vec::from_iter(open.flat_map(|door| names.iter().map(move |name| (door, *name)))) {
+            let expected = self.files.get(name).cloned().map(|facts| match door {
+                Door::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
+                Door::Mount => facts,
+                Door::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
+            });
+            let seen = doors.look(door, name).await?;
+            if seen != expected {
+                return Err(format!("{door:?} shows {name} as {seen:?} instead of {expected:?}"));
+            }
+        }
+        let current = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
+        let (expected, seen) =
+            ((current, if place >= Place::Versioned { self.stored - current } else { 0 }), doors.usage().await?);
+        if seen == expected { Ok(()) } else { Err(format!("the usage is {seen:?} instead of {expected:?}")) }
+    }
+}
+
+/// Runs each cell `rounds` times in an empty place, in random order. `below` returns a random number below its argument.
+pub async fn run(
+    doors: &mut impl Doors,
+    place: Place,
+    rounds: usize,
+    mut below: impl FnMut(usize) -> usize,
+) -> Result<(), String> {
+    // What `undelete` would restore shows only when it runs.
+    let round = CELLS.iter().map(|cell| (cell.0, cell.1)).chain([(Door::Client, Kind::Undelete); 2]);
+    let (mut cells, mut model, mut done) = (Vec::from_iter(round).repeat(rounds), Model::default(), Vec::new());
+    while !cells.is_empty() {
+        let ([name, other], at) = ([["a", "b"], ["a", "b"], ["b", "a"]][below(3)], below(cells.len()));
+        let (door, kind) = match cells[at] {
+            (_, Kind::Store | Kind::Undelete) => cells.swap_remove(at),
+            _ if model.files.contains_key(name) => cells.swap_remove(at),
+            _ => ([Door::Client, Door::Mount, Door::S3][below(3)], Kind::Store),
+        };
+        let (bytes, owner) = (vec![done.len() as u8; 1 + below(9)], (below(5) as u32, below(5) as u32));
+        let operation = Operation { door, kind, name, other, bytes, mode: [0o600, 0o640, 0o755][below(3)], owner };
+        done.push(format!("{door:?} {kind:?} {name}"));
+        let checked = match (doors.perform(&operation).await, model.apply(place, &operation)) {
+            (Ok(()), false) => Err("it succeeds".to_owned()),
+            (Err(error), true) => Err(error),
+            _ => {
+                model
+                    .check(doors, place, &[name, other][..1 + usize::from(matches!(kind, Kind::Rename | Kind::Copy))])
+                    .await
+            }
+        };
+        checked.map_err(|error| format!("{place:?}: {error}, after {}", done.join(", ")))?;
+    }
+    Ok(())
+}

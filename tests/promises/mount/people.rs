@@ -1,0 +1,77 @@
+//! Many people on one machine: users with uids, personal and shared mounts, and access control lists.
+
+use super::{Mounted, lacks_root};
+use crate::cluster::Cluster;
+use crate::rights::add_user;
+
+/// `as_user UID COMMAND...` runs a command as a user whose only group has the same number.
+const AS_USER: &str = r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
+
+#[test]
+fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
+    needs!();
+    let cluster = Cluster::shared();
+    let file = add_user(&cluster, "person");
+    cluster.run(&["users", "set", "person", "--uid", "4001", "--gid", "4002", "--quota", "10MiB"]).succeeds();
+    let shared = Mounted::start(cluster.clone(), "home/person".into(), &[]);
+    shared.run("echo theirs > theirs; chmod 4400 theirs; mkdir closed; chmod 0 closed");
+    let personal = Mounted::start(cluster, "home/person".into(), &["--personal", "--cluster", file.to_str().unwrap()]);
+    personal.run_with(
+        &shared,
+        &format!(
+            r#"is "400 $(id -u)" stat -c '%a %u' theirs; echo more >> theirs; echo mine > closed/mine; test -w theirs
+            chown $(id -u) theirs; fails 'not permitted' chown 12345 theirs; chmod 700 closed
+            echo also | $DFS put -q - home/person/also --cluster {0}; soon test -e $OTHER/closed/mine
+            is '4001:4002 4001:4002' echo $(stat -c %u:%g $OTHER/closed/mine $OTHER/also); is $(id -u) stat -c %u also
+            $DFS df --cluster {0} | grep -q 'home/person/ *10 MiB'; df -k . | grep -q ' 10240 '"#,
+            file.display()
+        ),
+    );
+}
+
+#[test]
+fn a_shared_mount_enforces_homes_and_access_control_lists() {
+    needs!("setfacl", "setpriv", "rsync");
+    if lacks_root() {
+        return;
+    }
+    let mounted = Mounted::new(Cluster::start(1, 1), &["--allow-other"]);
+    mounted.run_with(
+        &mounted.again(&["--allow-other"]),
+        &format!(
+            r#"{AS_USER}; $DFS users add ann --uid 4001 --home $PREFIX/ann --no-file
+            is '700 4001:4001' stat -c '%a %u:%g' ann; as_user 4001 touch ann/own; fails denied as_user 4002 ls ann
+            mkdir -m 2770 project; chgrp 500 project; setfacl -m u:4001:rwx,u:4002:rx -m d:u:4001:rwx,d:u:4002:r project
+            as_user 4001 sh -c 'umask 077; echo a > project/a; mkdir project/d'; echo b | $DFS put -q - $PREFIX/project/b
+            for file in project/a project/b; do
+                is '660 500' stat -c '%a %g' $file; as_user 4002 cat $file; as_user 4001 sh -c "echo more >> $file"
+                fails denied as_user 4002 sh -c "echo no >> $file"; fails denied as_user 4003 cat $file
+            done
+            is 2770 stat -c %a project/d; is "$(getfacl -n project/[abd])" sh -c 'cd $OTHER; getfacl -n project/[abd]'
+            chmod g-rw project/a; fails denied as_user 4002 cat project/a; getfacl -n project/a | grep -q '^mask::---'
+            chmod 2770 project/a; as_user 4001 setfacl -m u:9:r project/a; is 770 stat -c %a project/a
+            ln project/a project/link; all() {{ (cd $1; getfacl -nR . | sort; stat -c '%n %a %u %g %h' *); }}
+            cp -a project copied; rsync -aHAX project/ synced; is "$(all project)" all copied; is "$(all project)" all synced
+            setfacl -b project/b; setfacl -k project/d; is '' getfacl -s project/b; (umask 077; touch project/d/e); is 600 stat -c %a project/d/e"#
+        ),
+    );
+}
+
+#[test]
+fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
+    needs!("unshare", "flock");
+    if lacks_root()
+        || !std::process::Command::new("unshare")
+            .args(["--pid", "--fork", "true"])
+            .status()
+            .is_ok_and(|it| it.success())
+    {
+        return crate::cluster::skip("this needs a PID namespace");
+    }
+    Mounted::new(Cluster::start(1, 1), &[]).run(
+        r#"cd; mkdir inner; unshare --pid --fork --kill-child $DFS mount inner 2> inner.log & trap 'exec 3>&-; umount -l inner' EXIT
+        soon mountpoint -q inner; exec 3> inner/lock; flock 3
+        $DFS locks --yes --end $($DFS locks | awk '/exclusive/ { print $1; exit }'); soon grep -q 'locks are lost' inner.log
+        mkdir inner/unrelated; fails 'Input/output' bash -c 'echo lost >&3'; is 1 grep -c 'PID namespace' inner.log"#,
+    );
+}

@@ -1,0 +1,76 @@
+//! Requests that clients make with their defaults, and that the library of the gateway would refuse.
+
+use super::S3;
+use super::signature::Signer;
+
+#[test]
+fn odd_headers_pass_and_still_need_a_right_signature() {
+    let s3 = S3::shared();
+    s3.bucket("odd-headers");
+    let disposition = "attachment; filename=\"ü.txt\"";
+    let put = |s3: &S3| {
+        let put = s3.put("/odd-headers/a").header("content-disposition", disposition).header("expires", "0");
+        put.header("x-amz-storage-class", "REDUCED_REDUNDANCY").body("0123456789")
+    };
+    put(&s3.anonymous()).send().fails(403, "AccessDenied");
+    let mut forger = s3.clone();
+    forger.key.as_mut().unwrap().secret.push('x');
+    assert!(put(&forger).send().fails(403, "SignatureDoesNotMatch").value("Message").contains("secret"));
+    let altered = String::from_utf8(put(&s3).bytes()).unwrap().replace("0123456789", "9876543210");
+    s3.connect().finish(altered.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
+    put(&s3).send().succeeds();
+
+    let get = |name, value| s3.get("/odd-headers/a").header(name, value);
+    for whole in [
+        get("range", "bytes=0-1,4-5").send(),
+        get("range", "lines=1").presigned(60).send(),
+        get("if-modified-since", "never").send(),
+    ] {
+        assert_eq!(
+            (whole.status, whole.header("content-disposition"), whole.header("expires")),
+            (200, Some(disposition), Some("0"))
+        );
+    }
+    for date in ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"] {
+        let refused = get("if-unmodified-since", date).send().fails(412, "PreconditionFailed");
+        assert_eq!(refused.value("Condition"), "If-Unmodified-Since");
+    }
+}
+
+#[test]
+fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
+    let s3 = S3::shared();
+    s3.bucket("odd-region");
+    let put = |extra: &str| {
+        let mut signer = Signer { region: "US", ..super::guard::signer(&s3, 0) };
+        signer.key.secret += extra;
+        s3.put("/odd-region/a").body("signed-bytes").signed_by(signer)
+    };
+    put("x").send().fails(403, "SignatureDoesNotMatch");
+    let altered = String::from_utf8(put("").bytes()).unwrap().replace("signed-bytes", "forged-bytes");
+    s3.connect().finish(altered.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
+    put("").send().succeeds();
+    assert_eq!(s3.get("/odd-region/a").send().text(), "signed-bytes");
+}
+
+#[test]
+fn a_prefix_is_public_as_mc_writes_it() {
+    let s3 = S3::shared();
+    s3.bucket("public-prefix");
+    let policy = r#"{"Version":"2012-10-17","Statement":[
+        {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetBucketLocation"],"Resource":["arn:aws:s3:::public-prefix"]},
+        {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:ListBucket"],"Resource":["arn:aws:s3:::public-prefix"],
+            "Condition":{"StringEquals":{"s3:prefix":["pub"]}}},
+        {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::public-prefix/pub*"]}]}"#;
+    s3.put("/public-prefix?policy").body(policy).send().succeeds();
+    let put = |key: &str, acl| s3.put(&format!("/public-prefix/{key}")).header("x-amz-acl", acl).body("text").send();
+    put("pub/new/a", "public-read").succeeds();
+    put("secret", "private").succeeds();
+    put("pub/b", "private").fails(400, "AccessControlListNotSupported");
+    put("other", "public-read").fails(400, "AccessControlListNotSupported");
+    let anybody = s3.anonymous();
+    anybody.get("/public-prefix/pub/new/a").send().succeeds();
+    assert_eq!(anybody.get("/public-prefix").query("prefix", "pub/").send().values("Key"), ["pub/", "pub/new/a"]);
+    anybody.get("/public-prefix/secret").send().fails(403, "AccessDenied");
+    anybody.get("/public-prefix").send().fails(403, "AccessDenied");
+}

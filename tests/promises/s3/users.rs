@@ -1,0 +1,83 @@
+//! What one user can and cannot do to the others: quotas, object lock, purges and owners of buckets.
+
+use super::S3;
+use crate::cluster::{CommandResult, bytes};
+
+fn run(s3: &S3, line: &str) -> CommandResult {
+    s3.cluster.run(&Vec::from_iter(line.split(' ')))
+}
+
+#[test]
+fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
+    let s3 = S3::shared().new_user("bounded");
+    run(&s3, "users set bounded --quota 1MiB").succeeds();
+    s3.cluster.put("home/bounded/a", &bytes(400_000, 1));
+    let put = |bucket: &str| s3.put(&format!("/{bucket}/a")).body(bytes(400_000, 2)).send();
+    put(&s3.bucket("bounded-one")).succeeds();
+    put(&s3.bucket("bounded-two")).fails(403, "QuotaExceeded");
+    put("bounded-one").succeeds();
+    assert_eq!(s3.cluster.json(&["quota", "bounded-two"])["used_bytes"], 800_000);
+    assert_eq!(run(&s3, "quota").succeeds().stdout.matches("all else of bounded").count(), 1);
+    run(&s3, "s3 bucket set bounded-one --owner dev").succeeds();
+    put("bounded-one").fails(403, "AccessDenied");
+    put("bounded-two").succeeds();
+}
+
+#[test]
+fn object_lock_needs_a_permission_with_a_longest_retention() {
+    let s3 = S3::shared().new_user("locker");
+    run(&s3, "users set locker --object-lock none").succeeds();
+    let create = || s3.put("/locker-vault").header("x-amz-bucket-object-lock-enabled", "true").send();
+    assert!(create().fails(403, "AccessDenied").text().contains("--object-lock"));
+    run(&s3, "users set locker --object-lock 30d").succeeds();
+    create().succeeds();
+    let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
+    let refused = put.header("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z").body("text").send();
+    assert!(refused.fails(403, "AccessDenied").text().contains("30 days"));
+    let set_default = |days: u32| {
+        let rule =
+            format!("<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>{days}</Days></DefaultRetention></Rule>");
+        let body = format!(
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+        );
+        s3.put("/locker-vault?object-lock").body(body).send()
+    };
+    set_default(31).fails(403, "AccessDenied");
+    set_default(30).succeeds();
+}
+
+#[test]
+fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
+    let (owner, guest) = (S3::shared().new_user("leaver"), S3::shared().new_user("stayer"));
+    owner.bucket("left-behind");
+    owner.put("/left-behind/repo/config").body("text").send().succeeds();
+    guest.head("/left-behind").send().fails(403, "");
+    run(&owner, "grant left-behind/repo --user stayer --allow all").succeeds();
+    guest.head("/left-behind").send().succeeds();
+    assert_eq!(guest.get("/").send().values("Name"), ["left-behind"]);
+
+    run(&owner, "users disable leaver").succeeds();
+    assert!(owner.get("/left-behind").send().fails(403, "AccessDenied").text().contains("disabled"));
+    run(&owner, "users enable leaver").succeeds();
+    owner.get("/left-behind").send().succeeds();
+
+    run(&owner, "grant left-behind --user stayer --allow all").succeeds();
+    run(&owner, "users remove leaver --yes").succeeds();
+    guest.put("/left-behind?acl").body(guest.get("/left-behind?acl").send().succeeds().body).send().succeeds();
+    run(&owner, "s3 bucket set left-behind --owner stayer").succeeds();
+    assert_eq!(guest.get("/left-behind?acl").send().values("ID"), ["stayer", "stayer"]);
+}
+
+#[test]
+fn only_an_administrator_purges_what_is_young() {
+    let s3 = S3::start(1, 1, 1);
+    let file = crate::rights::add_user(&s3.cluster, "ann");
+    run(&s3, "settings set purge_after_ms=1h").succeeds();
+    s3.cluster.put("home/ann/a", b"bytes");
+    run(&s3, "rm home/ann/a").succeeds();
+    let refused = run(&s3, &format!("purge home/ann/a --yes --cluster {}", file.display()));
+    assert!(refused.code != 0 && refused.stderr.contains("only an administrator can purge"), "{}", refused.stderr);
+    run(&s3, "undelete home/ann/a").succeeds();
+    run(&s3, "rm home/ann/a").succeeds();
+    run(&s3, "purge home/ann/a --yes").succeeds();
+}

@@ -109,6 +109,29 @@ impl Tree {
         Box::pin(self.copy_revision(file, to, replace)).await
     }
 
+    /// Restores a file in the place of one that was written within `age` before `began`. An older one was moved there, and may exist
+    /// nowhere else, so it gets its name back. Only the trash tells its age. `latest` is the last item that the name had there.
+    async fn replace_newer(
+        &self,
+        file: &FileInfo,
+        reason: RemovalReason,
+        latest: u64,
+        (began, age): (Instant, Duration),
+    ) -> Result<(), ClientError> {
+        let name = file.name.clone();
+        self.bring_back(file, reason, name.clone(), Replace::Any).await?;
+        match TrashListing::new(self, (&name).into(), true).next().await? {
+            Some(DeletedFile { entry: ListEntry::File(moved), number, written_ms, .. })
+                if number > latest
+                    && written_ms.is_some_and(|ms| Duration::from_millis(ms) > age + began.elapsed()) =>
+            {
+                self.bring_back(&moved, RemovalReason::Replaced, name.clone(), Replace::Any).await?;
+                Err(ClientError::NameExists { name })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the newest of the older versions that a name has in a bucket. They outlast the trash.
     async fn older_version(&self, name: &FileName) -> Result<Option<FileInfo>, ClientError> {
         let parts = str::from_utf8(name.as_bytes()).ok().and_then(|name| name.split_once('/'));
@@ -298,7 +321,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 continue;
             }
             last_name = name;
-            let mut replace = Replace::Never;
+            let (mut as_of, latest) = (None, item.number);
             if let RestoreScope::AsOf(age) = scope {
                 // The first item after that time has what the name had then.
                 while let Some(earlier) =
@@ -312,7 +335,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     self.done.newer += 1;
                     continue;
                 }
-                replace = Replace::Any;
+                as_of = Some(age);
             }
             match &item.entry {
                 // A directory is listed before everything in it.
@@ -323,18 +346,24 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 ListEntry::File(file) => {
                     let file = file.clone();
                     links.push(async move {
-                        (item.entry, tree.bring_back(&file, item.reason, file.name.clone(), replace).await)
+                        let restored = match as_of {
+                            Some(age) => Box::pin(tree.replace_newer(&file, item.reason, latest, (began, age))).await,
+                            None => {
+                                tree.bring_back(&file, item.reason, file.name.clone(), Replace::Never).await.map(drop)
+                            }
+                        };
+                        (item.entry, restored)
                     });
                 }
             }
             if links.len() >= CHANGES_IN_FLIGHT_MAX
                 && let Some((entry, linked)) = links.next().await
             {
-                self.count(&entry, linked.map(|_| true));
+                self.count(&entry, linked.map(|()| true));
             }
         }
         while let Some((entry, linked)) = links.next().await {
-            self.count(&entry, linked.map(|_| true));
+            self.count(&entry, linked.map(|()| true));
         }
         if self.done.stopped.is_some() { Ok(()) } else { tree.set_directory_times(&self.directories).await }
     }

@@ -185,7 +185,7 @@ impl Exchange {
             let response = service.build().call(Request::from_parts(head, body)).await;
             response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))
         };
-        let check = (form.is_none() && !lenient::replacements(&self.head).is_empty()).then(SignatureCheck::default);
+        let check = (form.is_none() && lenient::is_needed(&self.head)).then(SignatureCheck::default);
         let body = form.map_or_else(|| self.input.body(framing), Form::stand_in);
         let mut response = call(self.head.clone(), body, check.clone()).await;
         // s3s looks at the region only once the signature is right. It takes none with capitals, such as the `US` of s3cmd.

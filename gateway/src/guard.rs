@@ -221,7 +221,15 @@ impl Query {
 
     /// Checks the lifetime of a link with Signature Version 2, and that its holder cannot make another request of it.
     fn check_version_2(&self, now: WallTime) -> S3Result<()> {
-        for (name, _) in &self.0 {
+        for (name, value) in &self.0 {
+            // The signed text has decoded values, so a parameter could be hidden in the one before it.
+            let is_signed = |text: &str| {
+                text.starts_with("response-")
+                    || SIGNED_BY_VERSION_2.split(' ').any(|it| text.split('=').next() == Some(it))
+            };
+            if value.split('&').skip(1).any(is_signed) {
+                return Err(malformed_query("a value has another parameter in it"));
+            }
             let mut listed =
                 SIGNED_BY_VERSION_2.split(' ').chain(LISTING_IN_VERSION_2.split(' ')).chain(VERSION_2_PARAMETERS);
             let is_header = name.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&name.as_str());

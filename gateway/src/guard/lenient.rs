@@ -44,8 +44,26 @@ pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
     VerbatimHeaders(sent)
 }
 
+/// The headers that a link sets for its response, if they are not ASCII. A request has them in its extensions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VerbatimOverrides(pub(crate) HeaderMap);
+
+/// Returns true if s3s cannot parse a request as it is.
+pub(crate) fn is_needed(head: &Parts) -> bool {
+    !replacements(head).is_empty() || !overrides(head).is_empty()
+}
+
+fn overrides(head: &Parts) -> HeaderMap {
+    let header = |(name, value): (&str, &str)| {
+        let name = name.strip_prefix("response-").filter(|name| STORED_HEADERS.contains(name) && !value.is_ascii())?;
+        HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok())
+    };
+    let has_any = head.uri.query().is_some_and(|query| query.contains("response-"));
+    if has_any { Query::of(&head.uri).pairs().filter_map(header).collect() } else { HeaderMap::new() }
+}
+
 /// Returns each header that s3s would refuse, with its replacement if it has one.
-pub(crate) fn replacements(head: &Parts) -> Vec<(HeaderName, Option<HeaderValue>)> {
+fn replacements(head: &Parts) -> Vec<(HeaderName, Option<HeaderValue>)> {
     let reads = head.method == Method::GET || head.method == Method::HEAD;
     let replacement = |name: &HeaderName, value: &HeaderValue| {
         let text = value.to_str().ok();
@@ -87,17 +105,20 @@ pub(crate) fn without_signature(head: &Parts, sent: &VerbatimHeaders) -> Parts {
     }
     second.headers.remove(http::header::AUTHORIZATION);
     second.extensions.insert(VerbatimHeaders(verbatim));
-    if let Some(query) = head.uri.query().filter(|_| Query::of(&head.uri).is_presigned()) {
-        // The guard has turned those that stand for headers into headers.
-        let is_signature = |name: &str| {
-            name.to_ascii_lowercase().starts_with("x-amz-")
-                || VERSION_2_PARAMETERS.contains(&name)
-                || PRESIGNED_HEADERS.contains(&name)
-        };
-        let rest = query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_signature));
-        let rest = Vec::from_iter(rest).join("&");
+    let (overrides, is_presigned) = (overrides(head), Query::of(&head.uri).is_presigned());
+    // The guard has turned the parameters that stand for headers into headers.
+    let is_dropped = |name: &str| {
+        let is_signature = name.to_ascii_lowercase().starts_with("x-amz-")
+            || VERSION_2_PARAMETERS.contains(&name)
+            || PRESIGNED_HEADERS.contains(&name);
+        is_presigned && is_signature || name.strip_prefix("response-").is_some_and(|name| overrides.contains_key(name))
+    };
+    if let Some(query) = head.uri.query() {
+        let rest =
+            Vec::from_iter(query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_dropped))).join("&");
         second.uri = format!("{}?{rest}", head.uri.path()).parse().unwrap_or(second.uri);
     }
+    second.extensions.insert(VerbatimOverrides(overrides));
     second
 }
 

@@ -5,6 +5,7 @@ use super::digest::{self, with_checksum};
 use super::version::{self, Lookup, OpenedVersion};
 use super::{Operations, lock, multipart, property, tagging};
 use crate::context::Context;
+use crate::guard::lenient::VerbatimOverrides;
 use crate::limit::WATCHED_BYTES_MIN;
 use crate::{body, error};
 use dfs_core::range::FileSpan;
@@ -14,11 +15,12 @@ use http::header::{
     HeaderMap, IF_RANGE, LAST_MODIFIED,
 };
 use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput};
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
     pub(super) async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
         let (context, input) = (Context::of(&request)?, &request.input);
+        let overrides = verbatim_overrides(&request)?;
         let opened = open(&context, input, true).await?;
         let selection = select(&opened, input, &request.headers)?;
         let mut output = describe(&opened, &selection, input);
@@ -31,18 +33,22 @@ impl Operations {
                 output.body = Some(body::response_body(reader, permit, revoked).await?);
             }
         }
-        Ok(S3Response::with_headers(output, stored_headers(&opened, input)))
+        let mut headers = stored_headers(&opened, input);
+        headers.extend(overrides);
+        Ok(S3Response::with_headers(output, headers))
     }
 
     pub(super) async fn head_object(
         &self,
         request: S3Request<dto::HeadObjectInput>,
     ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
+        let overrides = verbatim_overrides(&request)?;
         let (context, input) = (Context::of(&request)?, input_of_head(request.input));
         let opened = open(&context, &input, false).await?;
         let selection = select(&opened, &input, &request.headers)?;
         let mut response = response_to_head(describe(&opened, &selection, &input));
         response.headers.extend(stored_headers(&opened, &input));
+        response.headers.extend(overrides);
         Ok(response)
     }
 }
@@ -67,7 +73,7 @@ async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Res
     ];
     // Otherwise anybody could make a link that serves a public object as a web page.
     if context.user().is_none() && (input.response_expires.is_some() || overrides.iter().any(|it| it.is_some())) {
-        return Err(s3_error!(InvalidRequest, "only a signed request can set the headers of its response"));
+        return Err(unsigned_override());
     }
     if overrides.into_iter().flatten().any(|value| http::HeaderValue::from_str(value).is_err()) {
         return Err(s3_error!(InvalidArgument, "a header for the response is invalid"));
@@ -95,6 +101,20 @@ async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Res
         stored.filter_map(|name| property::header(&opened.object.extended, name.as_str()).map(|it| (name, it)));
     let validators = [(ETAG, quoted_etag(&opened)), (LAST_MODIFIED, version::last_modified(&opened.object))];
     Err(version::with_headers(s3_error!(NotModified), stored.chain(validators)))
+}
+
+fn unsigned_override() -> S3Error {
+    s3_error!(InvalidRequest, "only a signed request can set the headers of its response")
+}
+
+/// Returns the headers that a request sets for its response, of those that s3s has not got.
+fn verbatim_overrides<T>(request: &S3Request<T>) -> S3Result<HeaderMap> {
+    let overrides = request.extensions.get::<VerbatimOverrides>().cloned().unwrap_or_default().0;
+    if overrides.is_empty() || Context::of(request)?.user().is_some() {
+        Ok(overrides)
+    } else {
+        Err(unsigned_override())
+    }
 }
 
 fn quoted_etag(opened: &OpenedVersion) -> String {

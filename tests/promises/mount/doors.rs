@@ -52,10 +52,11 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
 fn one_command_restores_a_tree_whose_files_were_overwritten() {
     needs!();
     Mounted::shared().run(
-        r#"mkdir -p t/d; for name in t/a t/d/b t/c t/e; do echo good > $name; done; chmod 600 t/a
+        r#"mkdir -p t/d; for name in t/a t/d/b t/c t/e t/from t/to; do echo good > $name; done; chmod 600 t/a
         sleep 2.5; time=$(date -u -d '1 second ago' '+%F %T')
         echo bad > t/a; echo worse > t/a; echo bad > t/new; mv t/new t/d/b; rm t/c; echo later > t/later; rm t/later; echo kept > t/kept
-        $DFS undelete -r $PREFIX/t --as-of "$time" 2>&1 | grep -q 'restored 3 files.*skipped 1 file'
+        moved=$(stat -c %i t/from); mv t/from t/to
+        $DFS undelete -r $PREFIX/t --as-of "$time" 2>&1 | grep -q 'restored 3 files.*1 file (name in use).*1 file (written after'; is $moved stat -c %i t/to
         is 'good good good good kept' echo $(cat t/a t/d/b t/c t/e t/kept); is 600 stat -c %a t/a; [[ ! -e t/later ]]
         fails 'no deleted file' $DFS undelete -r $PREFIX/none --as-of 1h; fails future $DFS undelete -r $PREFIX/t --as-of 2200-01-01"#,
     );

@@ -31,6 +31,12 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
             (200, Some(disposition), Some("0"))
         );
     }
+    let named = |s3: &S3| s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö");
+    assert_eq!(
+        named(&s3).presigned(60).send().succeeds().header("content-disposition"),
+        Some("attachment; filename=ö")
+    );
+    named(&s3.anonymous()).send().fails(400, "InvalidRequest");
     for date in ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"] {
         let refused = get("if-unmodified-since", date).send().fails(412, "PreconditionFailed");
         assert_eq!(refused.value("Condition"), "If-Unmodified-Since");

@@ -44,6 +44,9 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     };
     set_default(31).fails(403, "AccessDenied");
     set_default(30).succeeds();
+    run(&s3, "users set locker --object-lock none").succeeds();
+    s3.put("/locker-vault/b").body("text").send().succeeds();
+    assert_eq!(s3.head("/locker-vault/b").send().header("x-amz-object-lock-mode"), None);
 }
 
 #[test]
@@ -80,4 +83,35 @@ fn only_an_administrator_purges_what_is_young() {
     run(&s3, "undelete home/ann/a").succeeds();
     run(&s3, "rm home/ann/a").succeeds();
     run(&s3, "purge home/ann/a --yes").succeeds();
+}
+
+#[test]
+fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
+    let s3 = S3::shared();
+    let file = crate::rights::add_user(&s3.cluster, "escaper");
+    run(&s3, "users set escaper --quota 1MiB --buckets 1").succeeds();
+    let (scratch, own) = (s3.cluster.scratch(), |line: &str| run(&s3, &format!("{line} --cluster {}", file.display())));
+    let local = scratch.path().join("bytes");
+    std::fs::write(&local, bytes(600_000, 1)).unwrap();
+    let put = |name: &str| own(&format!("put {} {name}", local.display()));
+    for round in 1..=2 {
+        own(&format!("s3 bucket create escape-{round}")).succeeds();
+        put(&format!("escape-{round}/a")).succeeds();
+        assert_eq!(own(&format!("s3 bucket remove escape-{round} --keep-files")).code, 11);
+        own(&format!("rm escape-{round}/a")).succeeds();
+        own(&format!("s3 bucket remove escape-{round}")).succeeds();
+    }
+    assert_eq!(own("s3 bucket create escape-3").code, 12);
+
+    for line in [
+        "mkdir home/escaper/x",
+        "grant home/escaper/x --user escaper --allow all",
+        "revoke home/escaper --user escaper",
+    ] {
+        own(line).succeeds();
+    }
+    put("home/escaper/x/a").succeeds();
+    put("home/escaper/x/b").fails(12, "quota");
+    run(&s3, "users remove escaper --yes").succeeds();
+    s3.cluster.put("home/escaper/x/b", &bytes(600_000, 1));
 }

@@ -50,6 +50,9 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
     } else if owner != tx.request.user {
         user::existing(&tx.state, &owner)?;
     }
+    if !tx.request.is_privileged {
+        account::check_removed(&tx.state, &owner, user.settings.quota)?;
+    }
     let mut make = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
     make.attributes.owner = user.settings.owner;
     let directory = present.map_or_else(|| directory::make(tx, &make).map(|made| made.inode), Ok)?;
@@ -108,8 +111,12 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     let version = |id| (InodeId(id), NameBytes::default(), Reverse(CommitNumber(u64::MAX)));
     let upload = |id| (InodeId(id), NameBytes::default(), MultipartId(0));
     let uploads = MULTIPARTS.range(upload(id.0)..upload(id.0 + 1)).rows(&tx.state, FREED_PARTS_PER_ENTRY_MAX + 1)?;
+    let account = account::of(&tx.state, id)?;
     if request.keeps_files && bucket.versioning != Versioning::Off {
         return Err(BucketRefusal::WrongState.into());
+    } else if request.keeps_files && account.is_some() && !tx.request.is_privileged {
+        // The directory would leave the quota of its owner.
+        return Err(Refusal::NotPermitted.into());
     } else if !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0
         || !KEPT_VERSIONS.range(version(id.0)..version(id.0 + 1)).keys(&tx.state, 1)?.is_empty()
         || uploads.len() > FREED_PARTS_PER_ENTRY_MAX
@@ -128,6 +135,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     if request.keeps_files {
         return Ok(());
     }
+    account.into_iter().for_each(|account| account::remember_removed(tx, &account.user, id));
     directory::remove(
         tx,
         &RemoveDirectory { path: bucket.name.directory().into(), when_empty: false, expected: None },

@@ -98,7 +98,7 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Res
 pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), MetadataError> {
     tx.delete(USERS, name.to_owned());
     access_key::of_user(&tx.state, name)?.into_iter().for_each(|key| access_key::remove(tx, key));
-    Ok(())
+    Ok(account::update(tx, name)?)
 }
 
 /// Sets how many buckets a user may own.

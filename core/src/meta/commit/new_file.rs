@@ -145,7 +145,8 @@ impl<'c> NewFile<'c> {
             }
             (Some(properties), source) => {
                 if let Some(Facts { attributes, mut extended }) = source {
-                    (facts.attributes.mode, facts.attributes.owner) = (attributes.mode, attributes.owner);
+                    (facts.attributes.mode, facts.attributes.owner) =
+                        (attributes.mode.map(|mode| mode.without_set_id()), attributes.owner);
                     extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
                     facts.extended = extended;
                 }

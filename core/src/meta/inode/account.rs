@@ -2,12 +2,17 @@
 //!
 //! Their usage is added up when it is needed, so no sum can drift. An administrator decides how many buckets a user has.
 
-use super::usage::QuotaUsage;
+use super::usage::{self, QuotaUsage};
+use super::{inodes, mark};
 use crate::id::InodeId;
-use crate::meta::record::AccountRecord;
+use crate::meta::record::{AccountRecord, Amount};
 use crate::meta::state::{ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, Transaction, USERS};
-use crate::meta::table::{StateError, StateReader};
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::Quota;
+use crate::refusal::Refusal;
+
+/// Maximum number of removed buckets of one user that have something in the trash.
+const REMOVED_BUCKETS_MAX: usize = 1000;
 
 /// Returns the user whose quota covers a directory, if there is one.
 pub fn of(view: &dyn StateReader, directory: InodeId) -> Result<Option<AccountRecord>, StateError> {
@@ -40,27 +45,70 @@ pub fn buckets(view: &dyn StateReader, user: &str) -> Result<Vec<InodeId>, State
     Ok(OWNED_BUCKETS.range(key("")..key("~")).rows(view, usize::MAX)?.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Lists the directories of a user again, after a change of its record or its buckets.
+/// Lists the directories of a user again, after a change of its record or its buckets. A removed bucket stays on the list while its
+/// trash has anything, but has no quota any more.
 pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
-    for directory in directories(&tx.state, user)? {
-        tx.delete(ACCOUNT_DIRECTORIES, (user.to_owned(), directory));
-        tx.delete(ACCOUNTS, directory);
-        // The trash of the directory is compared with its limits again.
-        tx.usage.charges.entry(directory).or_default();
-    }
     let record = USERS.get(&tx.state, user.to_owned())?.unwrap_or_default();
     let quota = record.settings.quota;
+    for directory in directories(&tx.state, user)? {
+        if quota == Quota::default() || removed_trash(&tx.state, directory)?.files == 0 {
+            tx.delete(ACCOUNT_DIRECTORIES, (user.to_owned(), directory));
+        }
+        if of(&tx.state, directory)?.is_some_and(|account| account.user == user) {
+            tx.delete(ACCOUNTS, directory);
+            set_mark(tx, directory, false)?;
+        }
+    }
     if quota == Quota::default() {
         return Ok(());
     }
     for directory in buckets(&tx.state, user)?.into_iter().chain(*record.home) {
+        if !is_linked(&tx.state, directory)? {
+            continue;
+        }
         // The home of one user may be the bucket of another. It counts for one of them.
         if let Some(other) = of(&tx.state, directory)? {
             tx.delete(ACCOUNT_DIRECTORIES, (other.user, directory));
         }
         tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), directory), &());
         tx.put(ACCOUNTS, directory, &AccountRecord { user: user.to_owned(), quota });
-        tx.usage.charges.entry(directory).or_default();
+        set_mark(tx, directory, true)?;
     }
     Ok(())
+}
+
+/// Keeps the trash of a bucket that was just removed on the list of the user whose quota has covered it.
+pub fn remember_removed(tx: &mut Transaction<'_>, user: &str, bucket: InodeId) {
+    tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), bucket), &());
+}
+
+/// Fails with [`Refusal::TrashFull`] if the removed buckets of a user have more in the trash than its quota. Each new bucket could add
+/// as much again.
+pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result<(), MetadataError> {
+    let (mut trash, mut count) = (Amount::default(), 0);
+    for directory in directories(view, user)? {
+        let own = removed_trash(view, directory)?;
+        (trash, count) = (trash + own, count + usize::from(own.files > 0));
+    }
+    let is_full = count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
+    if is_full { Err(Refusal::TrashFull.into()) } else { Ok(()) }
+}
+
+/// Returns what the trash has of a directory, if that was removed.
+fn removed_trash(view: &dyn StateReader, directory: InodeId) -> Result<Amount, StateError> {
+    Ok(if is_linked(view, directory)? { Amount::default() } else { usage::charges(view, directory)?.trash })
+}
+
+/// Returns false if a directory was removed.
+pub fn is_linked(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
+    Ok(directory == InodeId::ROOT || inodes::get(view, directory)?.is_some_and(|record| record.links() > 0))
+}
+
+fn set_mark(tx: &mut Transaction<'_>, directory: InodeId, has_account: bool) -> Result<(), StateError> {
+    // The trash of the directory is compared with its limits again.
+    tx.usage.charges.entry(directory).or_default();
+    match inodes::get(&tx.state, directory)? {
+        Some(_) => mark::change(tx, directory, |marks| *marks.has_account = has_account),
+        None => Ok(()),
+    }
 }

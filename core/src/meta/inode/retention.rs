@@ -90,8 +90,11 @@ pub fn start(
     };
     bucket.into_iter().try_for_each(|bucket| check_allowed(tx, bucket, asked))?;
     let now = WallTime::from(tx.request.time);
+    // The permission of the owner may have been lowered since the default was set.
+    let limit = bucket.map(|bucket| tx.get(LOCK_LIMITS, bucket.directory)).transpose()?.flatten().unwrap_or(u64::MAX);
+    let default = locking.default.filter(|_| limit > 0);
     let default =
-        locking.default.map(|(mode, it)| ObjectRetention { mode, until: WallTime(now.0 + it.days() * DAY_MS) });
+        default.map(|(mode, it)| ObjectRetention { mode, until: WallTime(now.0 + it.days().min(limit) * DAY_MS) });
     object.lock.legal_hold = asked.legal_hold;
     set(tx, object, asked.retention.or(default), false)
 }

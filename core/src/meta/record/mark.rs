@@ -1,6 +1,7 @@
 //! Marks. A bucket, or a directory with grants or a quota, is *marked*: it is a boundary for rights and usage, and never
 //! disappears by itself.
 
+use crate::format::Added;
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,8 @@ pub struct Marks {
     pub has_quota: bool,
     /// True if it is a bucket.
     pub is_bucket: bool,
+    /// True if it counts against the quota of a user.
+    pub has_account: Added<2, bool>,
 }
 
 /// The marked directories above a place in the tree, nearest first.

@@ -67,12 +67,13 @@ pub fn list_quotas(
     ids.extend(ACCOUNTS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
     let (mut quotas, mut room, mut last) = (Vec::new(), PageBudget::new(u32::MAX), None);
     for &directory in ids.iter().take(LIST_PAGE_MAX) {
-        if inodes::referred(view, directory)?.links() > 0 && is_shown(directory)? {
+        if account::is_linked(view, directory)? && is_shown(directory)? {
             let mut infos = Vec::new();
             for applying in quota::of_marked(view, &MarkedDirectories(vec![directory]))? {
                 // The quota of a user is listed once, with its oldest directory.
                 let all = applying.user.as_ref().map(|user| account::directories(view, user)).transpose()?;
-                if all.is_none_or(|all| all.first() == Some(&directory)) {
+                let mut earlier = all.into_iter().flatten().take_while(|other| *other != directory);
+                if !earlier.try_fold(false, |found, other| account::is_linked(view, other).map(|it| found || it))? {
                     infos.push(describe(view, applying)?);
                 }
             }

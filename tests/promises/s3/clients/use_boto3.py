@@ -74,6 +74,8 @@ assert status_of(link("put_object", ContentType="text/plain", Metadata={"a": "b"
 assert status_of(link("get_object")) == 200 and s3.head_object(Bucket="boto", Key="linked")["Metadata"] == {"a": "b"}
 for forged in ["&attributes", "&retention=1", "&acl&acl", "&x-amz-meta-c=d", "&tagging"]:
     assert status_of(link("get_object") + forged) in (400, 403), forged
+hidden = link("get_object", ResponseContentType="a/b", VersionId="null").replace("&versionId=", "%26versionId%3D")
+assert "%26versionId" not in hidden or status_of(hidden) in (400, 403)
 assert status_of(link("get_object", -5)) == status_of(link("get_object", 8 * 86400)) == 403
 
 form = usual.generate_presigned_post("boto", "formed", ExpiresIn=60)

@@ -233,7 +233,10 @@ async fn recovery_ends_locks(stage: &Stage<'_>) {
     stage.lock(&b, 1, FLOCK).await;
     stage.expect_text(&mut b, Read(1, 0..100), "old").await;
     stage.wait(seconds(25)).await;
-    stage.expect_text(&mut reader, Read(1, 0..3), "old").await;
+    // The reader must not go on with other bytes, until it opens the file again.
+    stage.expect_error(&mut reader, [Read(1, 0..3)], Errno::IO).await;
+    stage.execute(&mut reader, [Open(2, "read".into(), Access::READ)]).await;
+    stage.expect_text(&mut reader, Read(2, 0..3), "old").await;
 }
 
 async fn unlinked_while_open(stage: &Stage<'_>) {

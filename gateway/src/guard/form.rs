@@ -7,6 +7,8 @@ use super::RequestInput;
 use super::input::InputReader;
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dfs_core::time::WallTime;
 use futures_util::StreamExt;
@@ -67,6 +69,12 @@ impl Form {
         // s3s reports a policy that is not valid.
         let policy = extras.policy.as_ref().and_then(|policy| PostPolicy::from_base64(policy).ok());
         if let Some(policy) = policy.as_ref().filter(|_| extras.has("signature")) {
+            // s3s also takes a space between the date and the time, and Amazon S3 does not.
+            let text = extras.policy.as_ref().and_then(|policy| STANDARD.decode(policy).ok()).unwrap_or_default();
+            let document: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+            if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
+                return Err(s3_error!(InvalidPolicyDocument, "the expiration has the form 2026-11-22T08:30:00Z"));
+            }
             super::check_expiry(time::OffsetDateTime::from(policy.expiration.clone()).unix_timestamp(), now)?;
         }
         let sizes =

@@ -244,6 +244,10 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
         ("signature", "a/idf0N5kTRtf4EDmEsJFCyjFVs="),
     ];
     assert!(form(&s3, "old-forms", &fields, b"text").send().fails(403, "AccessDenied").text().contains("seven days"));
+    let spaced = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
+    form(&s3, "old-forms", &[fields[0], fields[1], ("policy", &spaced), fields[3]], b"text")
+        .send()
+        .fails(400, "InvalidPolicyDocument");
     s3.head("/old-forms/a").send().fails(404, "");
 }
 

@@ -44,6 +44,9 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     };
     set_default(31).fails(403, "AccessDenied");
     set_default(30).succeeds();
+    run(&s3, "users set locker --object-lock 36525d").succeeds();
+    let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
+    put.header("x-amz-object-lock-retain-until-date", "2200-01-01T00:00:00Z").body("text").send().succeeds();
     run(&s3, "users set locker --object-lock none").succeeds();
     s3.put("/locker-vault/b").body("text").send().succeeds();
     assert_eq!(s3.head("/locker-vault/b").send().header("x-amz-object-lock-mode"), None);

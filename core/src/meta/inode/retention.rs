@@ -5,6 +5,7 @@
 
 use super::trash::RemovalGrace;
 use crate::format::Behaviour;
+use crate::limit::RETENTION_DAYS_MAX;
 use crate::meta::record::{InodeRecord, ObjectRecord};
 use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
@@ -60,7 +61,8 @@ pub fn check_allowed(tx: &Transaction<'_>, bucket: &BucketInfo, lock: ObjectLock
 /// Like [`check_allowed`] for a retention of this many days.
 pub fn check_days(tx: &Transaction<'_>, bucket: &BucketInfo, wanted: u64) -> Result<(), MetadataError> {
     let limit = if wanted == 0 || tx.request.is_privileged { None } else { tx.get(LOCK_LIMITS, bucket.directory)? };
-    match limit.filter(|days| wanted > *days) {
+    // The widest permission allows any date.
+    match limit.filter(|days| wanted > *days && *days < RETENTION_DAYS_MAX) {
         Some(days) => Err(BucketRefusal::LockNotAllowed { days: u32::try_from(days).unwrap_or(u32::MAX) }.into()),
         None => Ok(()),
     }

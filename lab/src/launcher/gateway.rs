@@ -82,7 +82,7 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
             ..ChangeUser::default()
         };
         match client.users().change(&locks).await {
-            Ok(_) | Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => {}
+            Ok(_) | Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod)) => {}
             Err(error) => return Err(error),
         }
         client.buckets().set_limit(DEV_USER, DEV_BUCKETS).await?;

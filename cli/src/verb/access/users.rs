@@ -261,7 +261,7 @@ impl AddArgs {
         let is_plain = UserSettings { quota: Quota::default(), ..settings } == UserSettings::default();
         match client.users().set_up(name, home_with(Quota::default()), settings).await {
             // Until the cluster is upgraded, the quota is that of the home.
-            Err(ClientError::Refused(Refusal::LevelTooLow { .. }))
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
                 if is_plain && (home.is_some() || settings == UserSettings::default()) =>
             {
                 client.users().add(name, home_with(settings.quota)).await?;

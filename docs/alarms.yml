@@ -185,6 +185,13 @@ groups:
         annotations:
           problems: quotas_nearly_full
           summary: "{{ $value }} quotas are at least 90 % full; see dfs-cli quota"
+      - alert: DfsWastefulFiles
+        expr: max(dfs_problems{kind="wasteful_files"}) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          problems: wasteful_files
+          summary: "edited files keep so many unused bytes that writes below a quota may fail; see dfs-cli status"
       - alert: DfsSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (instance, operation, le) (

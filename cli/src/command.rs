@@ -9,7 +9,6 @@ pub mod descent;
 pub mod exit;
 pub mod machine_options;
 pub mod many_files;
-pub mod moment;
 pub mod name_argument;
 pub mod operands;
 pub mod own_client_file;

@@ -2,13 +2,17 @@
 
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
+use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
+use dfs_core::name::FileName;
 use dfs_core::wire::Request;
+use dfs_core::wire::metadata::Quota;
 use dfs_core::wire::metadata::{
     AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers, Principal,
     RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
 };
 use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
+use dfs_core::wire::metadata::{HOMES, ListEntry};
 
 /// The operations on users and groups. All but [`Users::who_am_i`] need an administrator. See
 /// [`Client::users`](crate::Client::users).
@@ -35,14 +39,25 @@ impl Users<'_> {
         self.0.ask_once(&AddUser { name: name.to_owned(), home }, subject).await
     }
 
-    /// Like [`Users::add`], with settings.
+    /// Like [`Users::add`], with settings. Until the cluster is upgraded, the quota becomes that of the home.
     ///
     /// # Errors
-    /// Also if the cluster has format level 1.
-    pub async fn set_up(self, name: &str, home: Option<Home>, settings: UserSettings) -> Result<(), ClientError> {
-        let path = home.clone().map(|home| home.directory.into());
+    /// Also if the cluster has format level 1, and there are other settings.
+    pub async fn set_up(self, name: &str, home: Option<FileName>, settings: UserSettings) -> Result<(), ClientError> {
+        let path = home.clone().map(Into::into);
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
-        self.0.ask_once(&SetUpUser { user: AddUser { name: name.to_owned(), home }, settings }, subject).await
+        let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
+        let of_home = UserSettings {
+            quota: if home.is_some() { settings.quota } else { Quota::default() },
+            ..UserSettings::default()
+        };
+        let user = AddUser { name: name.to_owned(), home: home_with(Quota::default()) };
+        match self.0.ask_once(&SetUpUser { user, settings }, subject).await {
+            Err(error) if error.needs_upgrade() && settings == of_home => {
+                self.add(name, home_with(settings.quota)).await
+            }
+            added => added,
+        }
     }
 
     /// Changes settings of a user, and returns all of them.
@@ -191,5 +206,23 @@ pub(crate) async fn all_pages<T, R: Request<Reply = Vec<T>>>(
             page if page.is_empty() => return Ok(all),
             page => all.extend(page),
         }
+    }
+}
+
+impl crate::Client {
+    /// Returns the directory to record as the home of a user: `given`, or else the usual one if the user has none. Version 0.1.0 has
+    /// not recorded the homes of its users.
+    ///
+    /// # Errors
+    /// `given` does not exist.
+    pub async fn find_home(&self, user: &str, given: Option<&FileName>) -> Result<Option<InodeId>, ClientError> {
+        if let Some(home) = given {
+            let found = self.tree().find(home.clone()).await?;
+            return Ok(Some(found.ok_or_else(|| ClientError::NotFound { target: home.clone().into() })?.inode()));
+        } else if self.users().show(user).await?.home.is_some() {
+            return Ok(None);
+        }
+        let usual = self.tree().find(FileName::new(format!("{HOMES}/{user}"))?).await?;
+        Ok(usual.filter(|entry| matches!(entry, ListEntry::Directory(_))).map(|entry| entry.inode()))
     }
 }

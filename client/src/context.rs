@@ -6,6 +6,7 @@ use crate::flow::TransferWindow;
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
+use crate::session::OwnSessions;
 use crate::settings::ClientSettings;
 use crate::upkeep::Upkeep;
 use crate::waiter::Waiter;
@@ -36,6 +37,7 @@ pub(crate) struct ClientContext {
     pub(crate) receiving: Arc<TransferWindow>,
     pub(crate) endpoint: Endpoint,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
+    pub(crate) sessions: Arc<OwnSessions>,
 }
 
 impl ClientContext {
@@ -52,6 +54,7 @@ impl ClientContext {
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),
+            sessions: Arc::default(),
             sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             world: world.clone(),

@@ -207,6 +207,12 @@ impl ErrorKind {
 }
 
 impl ClientError {
+    /// Returns true if the cluster cannot do this until it is upgraded and finalized.
+    #[must_use]
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self, ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
+    }
+
     /// Returns true if a commit has failed for good, but would succeed with a new upload of the same bytes.
     #[must_use]
     pub fn needs_new_upload(&self) -> bool {

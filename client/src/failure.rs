@@ -113,6 +113,28 @@ fn one_line(text: &str) -> String {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
+/// Fails if the command stopped early, or could not change `failed` files. `done` says what was changed, and `change` is
+/// what should have happened to the others, such as `deleted`.
+///
+/// # Errors
+/// In these two cases.
+pub fn check_complete(
+    done: &str,
+    change: &str,
+    failed: u64,
+    stopped: Option<crate::ClientError>,
+) -> Result<(), Failure> {
+    if let Some(error) = stopped {
+        let failure = Failure::from(error);
+        return Err(Failure { message: format!("{done}, then stopped: {}", failure.message), ..failure });
+    }
+    if failed > 0 {
+        let message = format!("{done}; {failed} could not be {change}");
+        return Err(Failure::new(FailureKind::Other, message).hint("run the same command again to retry"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

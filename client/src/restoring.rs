@@ -3,6 +3,8 @@
 //! A tree is restored by operation, not by name. Otherwise files would come back that were deleted on purpose long before,
 //! such as the journal of a database, which would roll a transaction back.
 
+mod summary;
+
 use crate::bucket::Buckets;
 use crate::error::{ClientError, ErrorKind};
 use crate::object::Objects;
@@ -134,8 +136,7 @@ impl Tree {
 
     /// Returns the newest of the older versions that a name has in a bucket. They outlast the trash.
     async fn older_version(&self, name: &FileName) -> Result<Option<FileInfo>, ClientError> {
-        let parts = str::from_utf8(name.as_bytes()).ok().and_then(|name| name.split_once('/'));
-        let Some((Ok(top), key)) = parts.map(|(top, key)| (top.parse::<BucketName>(), key)) else { return Ok(None) };
+        let Some((top, key)) = BucketName::split(name) else { return Ok(None) };
         let bucket = match Buckets(&self.client).find(&top).await {
             Ok(found) if found.info.versioning != Versioning::Off => found.info.directory,
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -254,17 +255,19 @@ enum Selection {
 }
 
 impl Selection {
-    /// Reads the trash, and returns the deletions in `scope` and the other operations.
+    /// Reads the trash, and returns the deletions in `scope` and the other operations. The age in `scope` counts from `began`.
     async fn find(
         mut trash: TrashListing<'_>,
         scope: RestoreScope,
+        began: Instant,
     ) -> Result<(Option<Selection>, Vec<EarlierOperation>), ClientError> {
         // Each operation with the number of its last deletion.
         let mut others = BTreeMap::<OperationId, (u64, EarlierOperation)>::new();
         let mut first = None::<u64>;
         while let Some(DeletedFile { operation, number, removed_ms, .. }) = trash.next_in(scope).await? {
             let age = Duration::from_millis(removed_ms);
-            if matches!(scope, RestoreScope::Since(since) | RestoreScope::AsOf(since) if age <= since) {
+            let waited = trash.asked.saturating_duration_since(began);
+            if matches!(scope, RestoreScope::Since(since) | RestoreScope::AsOf(since) if age <= since + waited) {
                 first = Some(first.map_or(number, |first| first.min(number)));
                 continue;
             }
@@ -303,7 +306,9 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     async fn restore(&mut self, prefix: &NameBytes, scope: RestoreScope) -> Result<(), ClientError> {
         let (tree, began) = (self.tree, Instant::now());
         let list = || TrashListing::new(tree, prefix.clone(), false);
-        let (selection, earlier) = Selection::find(list(), scope).await?;
+        // Finding the leader can take seconds, which must not fall between a request and the ages in its reply.
+        tree.client.leader.time().await?;
+        let (selection, earlier) = Selection::find(list(), scope, began).await?;
         self.done.earlier = earlier;
         let Some(selection) = selection else { return Ok(()) };
         tree.restore_parents(prefix.without_slash()).await?;

@@ -2,15 +2,21 @@
 //!
 //! A session ends when its client has not renewed it for a lease. The client may not know that, so every change that depends on
 //! a lock names its session: [`Tree::in_session`](crate::Tree::in_session), [`FileWriter::in_session`](crate::FileWriter::in_session).
+//!
+//! A request that finds its session expired tries to resume it, and is then sent again. So a cut network costs no locks unless
+//! somebody else has used the files, or a change has failed meanwhile: [`Session::record_failure`].
 
 use crate::context::ClientContext;
-use crate::error::{ClientError, Subject};
+use crate::error::{ClientError, ErrorKind, Subject};
 use dfs_core::id::{InodeId, Revision, SessionId};
 use dfs_core::limit::{CHECKED_INODES_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, Lock,
-    OpenSession, RenewSession, SessionInfo, SetClaim,
+    OpenSession, RenewSession, ResumeSession, SessionInfo, SetClaim,
 };
+use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -21,7 +27,7 @@ pub struct Sessions<'c>(pub(crate) &'c Arc<ClientContext>);
 
 /// A session of this client. Its owner must [renew](Session::renew) it several times in each lease.
 ///
-/// Its methods fail with [`Refusal::SessionEnded`](dfs_core::refusal::Refusal::SessionEnded) once it has ended.
+/// Its methods fail with [`Refusal::SessionEnded`] once it has ended.
 #[derive(Debug)]
 pub struct Session {
     client: Arc<ClientContext>,
@@ -30,11 +36,60 @@ pub struct Session {
     slots: [Mutex<u64>; SESSION_SLOTS],
 }
 
+/// The sessions of a client that it has not seen end, each with the number of its failures that no renewal has followed.
+#[derive(Debug, Default)]
+pub(crate) struct OwnSessions(dfs_transport::lock::Mutex<BTreeMap<SessionId, u64>>);
+
+impl OwnSessions {
+    fn failures(&self, session: SessionId) -> Option<u64> {
+        self.0.lock().get(&session).copied()
+    }
+
+    pub(crate) fn record_failure(&self, session: SessionId) {
+        self.0.lock().entry(session).and_modify(|failures| *failures += 1);
+    }
+}
+
+impl ClientContext {
+    /// Sends a request that depends on a session, if one is given. Resumes the session if it has expired.
+    pub(crate) async fn in_session<T, F>(
+        &self,
+        session: Option<SessionId>,
+        ask: impl Fn() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        loop {
+            match (ask().await, session) {
+                (Err(ClientError::Refused(Refusal::SessionEnded)), Some(session)) => self.resume(session).await?,
+                (reply, _) => return reply,
+            }
+        }
+    }
+
+    /// Resumes a session. After a refusal, it is never tried again, because a program has been told that its locks are lost.
+    fn resume(&self, session: SessionId) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            if self.sessions.failures(session) == Some(0) {
+                match self.leader.ask(&ResumeSession { session }, Subject::Cluster).await {
+                    Ok(()) if self.sessions.failures(session) == Some(0) => return Ok(()),
+                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    _ => {}
+                }
+            }
+            self.sessions.0.lock().remove(&session);
+            Err(ClientError::Refused(Refusal::SessionEnded))
+        })
+    }
+}
+
 impl Sessions<'_> {
     /// Opens a session. `label` tells operators whose it is, and is shortened if necessary.
     pub async fn open(self, label: &str) -> Result<Session, ClientError> {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
         let id = self.0.ask_once(&OpenSession { label }, Subject::Cluster).await?;
+        self.0.sessions.0.lock().insert(id, 0);
         Ok(Session { client: Arc::clone(self.0), id, slots: Default::default() })
     }
 
@@ -63,7 +118,7 @@ impl Sessions<'_> {
     /// Returns the files that still have these revisions, and can be read.
     ///
     /// # Errors
-    /// [`Refusal::UnknownMethod`](dfs_core::refusal::Refusal::UnknownMethod) from a leader of release 0.1.0.
+    /// [`Refusal::UnknownMethod`] from a leader of release 0.1.0.
     pub async fn find_unchanged(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
         let mut unchanged = Vec::new();
         for revisions in revisions.chunks(CHECKED_INODES_MAX) {
@@ -107,7 +162,18 @@ impl Session {
 
     /// Starts the lease again, and returns its length.
     pub async fn renew(&self) -> Result<Duration, ClientError> {
-        self.client.leader.ask(&RenewSession { session: self.id }, Subject::Cluster).await
+        let (client, request) = (&self.client, RenewSession { session: self.id });
+        let failures = client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
+        let lease = client.in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster)).await?;
+        // The session has outlasted these failures.
+        client.sessions.0.lock().entry(self.id).and_modify(|now| *now = if *now == failures { 0 } else { *now });
+        Ok(lease)
+    }
+
+    /// Records that a change under the locks of this session has failed, or was dropped. If the session turns out to have expired,
+    /// it is not resumed, because its programs could not tell which of their changes had taken effect.
+    pub fn record_failure(&self) {
+        self.client.sessions.record_failure(self.id);
     }
 
     /// Sets all locks of this session on a file, with one round trip. With an empty list the session only holds the file, and with
@@ -117,6 +183,13 @@ impl Session {
     pub async fn claim(&self, inode: InodeId, locks: Option<Vec<Lock>>) -> Result<ClaimOutcome, ClientError> {
         let mut number = self.slots[SetClaim::slot(inode)].lock().await;
         *number += 1;
-        self.client.leader.ask(&SetClaim { session: self.id, inode, number: *number, locks }, Subject::Cluster).await
+        let request = SetClaim { session: self.id, inode, number: *number, locks };
+        self.client.in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster)).await
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.client.sessions.0.lock().remove(&self.id);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::context::ClientContext;
 use crate::download::{list_all, list_page};
-use crate::error::{ClientError, Subject};
+use crate::error::{ClientError, ErrorKind, Subject};
 use crate::listing::Listing;
 use crate::writer::{FileCopy, FileWriter, Replace};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
@@ -61,9 +61,18 @@ impl Tree {
     where
         Once<R>: Request,
     {
-        let key = self.client.new_key().await?;
-        let key = RequestKey { operation: self.operation.unwrap_or(key.operation), session: self.session, ..key };
-        self.client.leader.ask(&key.of(request), subject).await
+        let (client, session) = (&self.client, self.session);
+        let reply = async {
+            let key = client.new_key().await?;
+            let request = RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }.of(request);
+            let request = &request;
+            client.in_session(session, move || client.leader.ask(request, subject)).await
+        };
+        let reply = reply.await;
+        if let (Some(session), Err(ErrorKind::Unavailable)) = (session, reply.as_ref().map_err(ClientError::kind)) {
+            client.sessions.record_failure(session);
+        }
+        reply
     }
 
     /// Returns the metadata of a file, such as its size and modification time.

@@ -199,7 +199,8 @@ impl<'a> FileWriter<'a> {
                 session: self.session,
             };
             let request = key.of(tries.without_recorded_reports(commit));
-            let error = match client.leader.ask_change(&request, Subject::Commit(commit)).await {
+            let ask = || client.leader.ask_change(&request, Subject::Commit(commit));
+            let error = match client.in_session(self.session, ask).await {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
             };

@@ -32,7 +32,7 @@ use crate::refusal::Refusal;
 use crate::repair::WaitReason;
 use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, MemberFault};
+use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault};
 use serde::{Deserialize, Serialize};
 
 /// One thing that is wrong with the cluster. The client library has the words, and what to do.
@@ -141,6 +141,8 @@ pub enum Problem {
     DiskFailed(NodeId),
     /// These gateways do not run.
     GatewaysDown(Vec<NodeId>),
+    /// Below this many quotas, edited files keep nearly as many unused bytes stored as they may. With the worst files of one.
+    WastefulFiles(u64, Vec<EventPlace>),
 }
 
 impl Problem {
@@ -178,6 +180,7 @@ impl Problem {
             Problem::HostDown(_) => ProblemKind::HostDown,
             Problem::DiskFailed(_) => ProblemKind::DiskFailed,
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
+            Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -268,6 +271,7 @@ impl Problem {
             | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
             Problem::NoLeader
             | Problem::GatewaysDown(_)
+            | Problem::WastefulFiles(..)
             | Problem::Unreachable
             | Problem::CertificateExpires(..)
             | Problem::AuthorityExpires(_)
@@ -284,6 +288,17 @@ impl Problem {
 }
 
 impl ClusterSummary {
+    /// Removes the names of files, unless the summary is for an administrator.
+    #[must_use]
+    pub fn shown_to(mut self, is_privileged: bool) -> ClusterSummary {
+        for problem in self.problems.iter_mut().filter(|_| !is_privileged) {
+            if let Problem::WastefulFiles(_, files) = problem {
+                files.iter_mut().for_each(|file| file.name = None);
+            }
+        }
+        self
+    }
+
     /// Returns the severity of the worst problem, or `None` if the cluster is healthy.
     #[must_use]
     pub fn severity(&self) -> Option<Severity> {

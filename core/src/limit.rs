@@ -197,6 +197,10 @@ pub const CLAIMED_FILES_MAX: u32 = 16 * 1024;
 /// Maximum number of locked ranges of one file, in all sessions. A session that only holds the file counts as one. A user can
 /// have as many as it leaves to others.
 pub const FILE_LOCKS_MAX: usize = 2048;
+/// The unused parts of the blobs of edited files may have this many times the quota. A merge may exceed that as it does the quota.
+pub const UNUSED_QUOTAS_MAX: u64 = 2;
+/// For how long a session that has expired can be resumed, in milliseconds of cluster time.
+pub const EXPIRED_SESSION_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of locked ranges and held files of one user, in all its sessions. Administrators have no limit.
 pub const USER_LOCKS_MAX: u64 = 256 * 1024;
 /// Number of claims for which the leader checks at once whether their users still have the rights.

@@ -46,6 +46,7 @@ mod upkeep;
 #[cfg(test)]
 mod tests;
 
+pub use crate::model::ExpireSession;
 pub use access::Access;
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
@@ -84,9 +85,10 @@ pub use replica::group_facts::{chunk_facts, group_facts};
 pub use replica::inventory::{check_inventory, check_writes};
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::surplus::UncountCopies;
+pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
 pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
-pub use tree::usage::{WriteLimits, root_quota};
+pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};

@@ -16,6 +16,7 @@ mod missing;
 mod port;
 mod ready;
 mod record;
+pub mod report;
 mod shape;
 mod stop;
 
@@ -256,6 +257,23 @@ impl Launcher {
     /// Returns the names of all nodes that are running.
     pub fn running_nodes(&self) -> Result<BTreeSet<NodeName>, Failure> {
         Ok(self.record()?.shape.names().filter(|name| self.running(*name).is_some()).collect())
+    }
+}
+
+impl Launcher {
+    /// Returns the launcher of the local cluster that has this directory or this client file.
+    pub fn find(world: &World, path: &Path, program: Program) -> Result<Launcher, Failure> {
+        if !path.is_file() {
+            return Launcher::new(world, path, false, program);
+        }
+        let path = std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
+        let layout = Layout::of(path.parent().unwrap_or(&path))?;
+        // Another cluster file may be in the same directory as a local cluster, and describe another cluster.
+        if layout.client() == path && layout.record().exists() {
+            return Launcher::new(world, layout.root(), false, program);
+        }
+        Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
+            .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
     }
 }
 

@@ -13,9 +13,7 @@ mod multipart;
 mod vault;
 mod version;
 
-use dfs_client::ClientError;
 use dfs_core::limit::RETENTION_DAYS_MAX;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::ChangeUser;
 pub use multipart::Ending;
 pub use vault::Attack;
@@ -95,9 +93,9 @@ impl<'w> ObjectUsers<'w> {
         let locks =
             ChangeUser { name: OWNER.to_owned(), lock_days: Some(RETENTION_DAYS_MAX as u32), ..ChangeUser::default() };
         match client.users().change(&locks).await {
+            Err(error) if !error.needs_upgrade() => return Err(error.into()),
             // At format level 1, every user may lock.
-            Ok(_) | Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => {}
-            Err(error) => return Err(error.into()),
+            _ => {}
         }
         let signer = client.access_keys().create(Some(OWNER)).await?.info.signer();
         let signed = gateways[0].signed_by(&signer);

@@ -5,7 +5,7 @@ mod buckets;
 mod clients;
 mod commands;
 mod copies;
-mod gateway;
+pub mod gateway;
 mod grants;
 mod guard;
 mod keepers;

@@ -89,10 +89,7 @@ impl<'a> Relay<'a> {
 impl End<'_> {
     /// Returns the key of a name, if that is in a bucket.
     async fn key(&self, name: &FileName) -> Result<Option<ObjectKey>, ClientError> {
-        let parts = str::from_utf8(name.as_bytes()).ok().and_then(|name| name.split_once('/'));
-        let Some((Ok(top), below)) = parts.map(|(top, below)| (top.parse::<BucketName>(), below)) else {
-            return Ok(None);
-        };
+        let Some((top, below)) = BucketName::split(name) else { return Ok(None) };
         let mut last = self.bucket.lock().await;
         let bucket = match &*last {
             Some((known, bucket)) if *known == top => *bucket,

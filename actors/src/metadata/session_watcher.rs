@@ -7,10 +7,11 @@
 
 use crate::metadata::event_log::EventLog;
 use crate::runtime::seat::Seat;
+use dfs_core::format::Behaviour;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
 use dfs_core::limit::LOCK_WAITERS_MAX;
-use dfs_core::meta::{self, Caller, ClaimPass};
+use dfs_core::meta::{self, Caller, ClaimPass, ExpireSession};
 use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Decision, EndSession};
@@ -21,6 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, broadcast};
 use tokio::time::{Instant, sleep};
+
+/// The expired sessions are read in one of this many checks.
+const CHECKS_PER_SWEEP: u32 = 1200;
 
 /// A message to the [`SessionWatcher`].
 pub enum SessionMessage {
@@ -67,7 +71,7 @@ impl SessionHandle {
         self.seat.cast(SessionMessage::Renewed(session)).map_err(|_| Refusal::Unavailable)
     }
 
-    /// Ends a session for `caller`.
+    /// Ends a session for `caller`. If that is the cluster, the session has expired, and its client can resume it.
     pub(crate) async fn end(
         &self,
         raft: &RaftHandle,
@@ -75,7 +79,13 @@ impl SessionHandle {
         session: SessionId,
         caller: &Caller,
     ) -> Result<(), Refusal> {
-        if let Some(label) = raft.write_for(caller, EndSession { session }).await? {
+        let label = match caller {
+            Caller::Cluster if raft.state().level.has(Behaviour::ResumesSessions) => {
+                raft.write(ExpireSession { session }).await?
+            }
+            _ => raft.write_for(caller, EndSession { session }).await?,
+        };
+        if let Some(label) = label {
             let by = (*caller != Caller::Cluster).then(|| caller.name().to_owned());
             events.add(Decision::SessionEnded { session, label, by });
             self.wake(None);
@@ -168,20 +178,26 @@ impl SessionState {
 
 async fn check_regularly(arguments: SessionArguments) {
     let mut pass = ClaimPass::default();
-    loop {
+    for round in (0..CHECKS_PER_SWEEP).cycle() {
         sleep(CHECK_INTERVAL).await;
         if arguments.raft.is_leader()
             && arguments.raft.check_history().is_ok()
-            && let Err(refusal) = check(&arguments, &mut pass).await
+            && let Err(refusal) = check(&arguments, &mut pass, round == 0).await
         {
             tracing::debug!(%refusal, "the sessions were not checked");
         }
     }
 }
 
-/// Ends the expired sessions, and checks the rights for the next claims.
-async fn check(arguments: &SessionArguments, pass: &mut ClaimPass) -> Result<(), Refusal> {
+/// Ends the expired sessions, and checks the rights for the next claims. If it `sweeps`, it also forgets the sessions that nobody has
+/// resumed.
+async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, sweeps: bool) -> Result<(), Refusal> {
     let SessionArguments { raft, handle, events, .. } = arguments;
+    if sweeps {
+        for session in raft.read_local(|view| meta::abandoned_sessions(view)).await? {
+            raft.write(EndSession { session }).await?;
+        }
+    }
     if raft.read_local(|view| meta::counters(view)).await?.sessions == 0 {
         return Ok(());
     }

@@ -1,11 +1,11 @@
 //! What `certs revoke`, `users remove` and `nodes remove --host` do with the credentials that descend from what they end.
 
-use crate::command::moment::{Moment, parse_moment};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
+use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::time::{WallTime, whole_milliseconds};

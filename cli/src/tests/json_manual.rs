@@ -4,7 +4,6 @@ mod tables;
 
 use crate::verb::command_line::CommandLine;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
-use crate::verb::lab::cluster::LocalClusterReport;
 use crate::verb::lab::cluster::env::LocalS3Report;
 use crate::verb::lab::cluster::name::ClusterListReport;
 use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
@@ -25,6 +24,7 @@ use dfs_lab::bench::json::BenchReport;
 use dfs_lab::bench::s3::report::S3BenchReport;
 use dfs_lab::chaos::verdict::ChaosReport;
 use dfs_lab::client_file::IssuedClientFile;
+use dfs_lab::launcher::report::LocalClusterReport;
 use dfs_machine::disks::DiskReport;
 use dfs_machine::doctor::Finding;
 use schemars::JsonSchema;

@@ -217,6 +217,14 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
             advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
         ),
+        Reported::WastefulFiles(quotas, files) => {
+            let names = Vec::from_iter(files.iter().map(ToString::to_string)).join(", ");
+            let worst = if names.is_empty() { names } else { format!("; the worst: {names}") };
+            (
+                format!("edited files keep so many unused bytes that writes below {} may fail{worst}", count(*quotas, "quota", "quotas")),
+                advise("write to these files again, which merges them, or raise the limit; list the quotas").run("quota"),
+            )
+        }
         Reported::StorageNodesDraining(nodes) => (
             format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes, summary)),
             about_first(nodes, summary, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),

@@ -8,6 +8,7 @@ use crate::failure::{Failure, FailureKind, where_to_look};
 use crate::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use crate::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes};
 use dfs_core::name::InvalidName;
+use dfs_core::wire::metadata::KeeperNames;
 use dfs_core::wire::metadata::ListEntry;
 use std::ffi::OsStr;
 use std::fmt;
@@ -201,6 +202,19 @@ impl Selection {
     /// Returns true if one file is selected.
     pub fn is_file(&self) -> bool {
         matches!(self, Selection::File(_))
+    }
+}
+
+impl RemotePath {
+    /// Returns the file or directory that this path names, if it has only keepers other than files.
+    pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
+        for selection in self.selections() {
+            let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
+            if client.tree().keepers(names).next().await?.is_some() {
+                return Ok(Some(selection));
+            }
+        }
+        Ok(None)
     }
 }
 

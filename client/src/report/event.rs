@@ -60,7 +60,7 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::RepairBegan { .. } | Decision::RepairStuck { .. } | Decision::RepairEnded { .. } => "repair",
         Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
         Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
-        Decision::SessionEnded { .. } => "session",
+        Decision::SessionEnded { .. } | Decision::SessionResumed { .. } => "session",
         Decision::UserAdded { .. }
         | Decision::UserRemoved { .. }
         | Decision::MembershipSet { .. }
@@ -137,6 +137,7 @@ fn sentence(decision: &Decision) -> String {
             Some(by) => format!("{by} has ended session {session} of {label:?}, and released its locks"),
             None => format!("session {session} of {label:?} has expired, and lost its locks"),
         },
+        Decision::SessionResumed { session, label } => format!("session {session} of {label:?} has got its locks back"),
         Decision::UserAdded { by, user, home: None } => format!("{by} has added the user {user}"),
         Decision::UserAdded { by, user, home: Some((place, quota)) } => {
             format!("{by} has added the user {user}, with all rights on {place}; quota: {quota}")

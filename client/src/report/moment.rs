@@ -1,6 +1,7 @@
 //! Formats and parses times and durations. Times are in UTC.
 
-use crate::report::rfc3339;
+use crate::failure::{Failure, FailureKind};
+use crate::report::{parse_utc, rfc3339};
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
@@ -50,6 +51,41 @@ pub enum InvalidSpan {
 /// Returns how long a certificate remains valid. Zero if it has expired.
 pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(not_after.0.saturating_sub(now.0))
+}
+
+/// A time that an operator gives.
+#[derive(Clone, Copy, Debug)]
+pub enum Moment {
+    /// A point in time.
+    At(WallTime),
+    /// A time before now.
+    Ago(Duration),
+}
+
+/// Parses a time in UTC or an age.
+///
+/// # Errors
+/// The text is neither.
+pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
+    let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
+    moment.ok_or("give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h")
+}
+
+impl Moment {
+    /// Returns how long before `now` this is.
+    ///
+    /// # Errors
+    /// It is later. The hint names `option`, which has given it.
+    pub fn age(self, now: WallTime, option: &str) -> Result<Duration, Failure> {
+        match self {
+            Moment::Ago(age) => Ok(age),
+            Moment::At(time) if time <= now => Ok(Duration::from_millis(now.0 - time.0)),
+            Moment::At(time) => {
+                Err(Failure::new(FailureKind::Usage, format_args!("{} UTC is in the future", utc(time)))
+                    .hint(format_args!("give {option} in UTC; it is {} there", utc(now))))
+            }
+        }
+    }
 }
 
 #[cfg(test)]

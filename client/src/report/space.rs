@@ -109,3 +109,22 @@ impl From<ClusterSummary> for SpaceReport {
         }
     }
 }
+
+/// Maximum number of directories that are shown to a user.
+const OWN_DIRECTORIES_MAX: usize = 50;
+
+/// Returns the space of each directory on which the user has a grant, as a mount of it would show it. The home is first.
+pub async fn own_spaces(client: &crate::Client) -> Result<Vec<(String, super::SpaceFigures)>, Failure> {
+    let user = client.users().who_am_i().await?.user;
+    let mut grants = client.grants().usable_by(&user).await?;
+    grants.sort_by_key(|grant| (Some(grant.directory) != *user.home, grant.name.clone()));
+    grants.dedup_by_key(|grant| grant.directory);
+    let mut rows = Vec::new();
+    for grant in grants.iter().take(OWN_DIRECTORIES_MAX) {
+        let space = client.tree().space(grant.directory).await?;
+        let (total_bytes, free_bytes) = (space.total_bytes, space.free_bytes);
+        let used_bytes = total_bytes.saturating_sub(free_bytes);
+        rows.push((format!("{}/", grant.name), super::SpaceFigures { total_bytes, used_bytes, free_bytes }));
+    }
+    Ok(rows)
+}

@@ -33,6 +33,8 @@ pub enum Behaviour {
     ChargesData,
     /// Users have settings, and need a permission to enable object lock. A bucket works without its owner.
     UserSettings,
+    /// A session that expires leaves a record of its locks, from which it can be resumed.
+    ResumesSessions,
 }
 
 impl Behaviour {
@@ -42,7 +44,7 @@ impl Behaviour {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
-            Behaviour::ReservedNames | Behaviour::UserSettings => FormatLevel::SECOND,
+            Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => FormatLevel::SECOND,
             Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => FormatLevel::SECOND,
             Behaviour::CredentialOrigins | Behaviour::KeyAdmission | Behaviour::AllCredentialsRevoked => {
                 FormatLevel::SECOND

@@ -56,7 +56,7 @@ impl Refusal {
             Refusal::RevocationsAwaited { .. } => Cluster(&[Kind::RevocationsAwaited]),
             Refusal::KeyNotAdmitted { .. } => Cluster(&[Kind::KeysWaiting]),
             Refusal::TooManyLocks => Cluster(&[Kind::SessionsNearlyFull]),
-            Refusal::QuotaExceeded(_) => Cluster(&[Kind::QuotasNearlyFull, Kind::UploadsRefused]),
+            Refusal::QuotaExceeded(_) => Cluster(&[Kind::QuotasNearlyFull, Kind::WastefulFiles, Kind::UploadsRefused]),
             Refusal::LevelTooLow { .. } => Cluster(&[Kind::UpgradeNotFinalized]),
             Refusal::LevelUnsupported { .. } => Cluster(&[Kind::StorageNodesDegraded, Kind::MetadataNodesDegraded]),
             Refusal::Stopping

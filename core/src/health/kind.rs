@@ -68,6 +68,7 @@ problem_kinds! {
     SingleCopies           "single_copies"             Notice      Leader;
     SpaceLow               "space_low"                 Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
+    WastefulFiles          "wasteful_files"            Notice      Leader;
     UnknownChunks          "unknown_chunks"            Notice      Leader;
     StorageNodesDraining   "storage_nodes_draining"    Notice      Leader;
     StorageNodesSlow       "storage_nodes_slow"        Notice      Leader;

@@ -43,6 +43,13 @@ impl FromStr for BucketName {
 }
 
 impl BucketName {
+    /// Splits the whole name of a file into a bucket and a key, if it can be that of an object.
+    #[must_use]
+    pub fn split(name: &crate::name::FileName) -> Option<(BucketName, &str)> {
+        let (top, key) = str::from_utf8(name.as_bytes()).ok()?.split_once('/')?;
+        Some((top.parse().ok()?, key))
+    }
+
     /// Returns the name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -372,6 +372,13 @@ pub enum Decision {
         /// The new owner.
         owner: String,
     },
+    /// A session that had expired has got its locks back.
+    SessionResumed {
+        /// The session.
+        session: SessionId,
+        /// How its client has described it.
+        label: String,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -435,6 +442,7 @@ impl Decision {
             | Decision::KeyAdmitted { .. }
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
+            | Decision::SessionResumed { .. }
             | Decision::RevocationListSkipped { .. } => FormatLevel::SECOND,
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
@@ -529,6 +537,7 @@ impl Decision {
             | Decision::KeeperGivenUp { .. }
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
+            | Decision::SessionResumed { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

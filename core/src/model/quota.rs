@@ -147,3 +147,16 @@ impl fmt::Display for QuotaExcess {
         write!(f, ", and {needed} more needed")
     }
 }
+
+impl QuotaChange {
+    /// Returns the change of a user's quota. Without a limit of files, it has one file for each 16 KiB, like mke2fs(8), and at least
+    /// 10,000. A limit of bytes alone would let the user fill the metadata with empty files.
+    #[must_use]
+    pub fn of_user(bytes: LimitChange, files: Option<LimitChange>) -> QuotaChange {
+        let usual = match bytes {
+            LimitChange::Set(bytes) => LimitChange::Set(bytes.map(|bytes| (bytes / (16 * 1024)).max(10_000))),
+            LimitChange::Keep => LimitChange::Keep,
+        };
+        QuotaChange { bytes, files: files.unwrap_or(usual) }
+    }
+}

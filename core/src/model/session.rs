@@ -96,3 +96,18 @@ impl SetClaim {
         (inode.0 % SESSION_SLOTS as u64) as usize
     }
 }
+
+/// Ends a session whose lease has run out, like [`EndSession`], and remembers its locks for [`ResumeSession`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpireSession {
+    /// The session.
+    pub session: SessionId,
+}
+
+/// Brings an expired session back with all its locks, if none of its locked files was locked, changed, unlinked or moved since.
+/// Does nothing if the session has not ended. Only its user can do this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResumeSession {
+    /// The session.
+    pub session: SessionId,
+}

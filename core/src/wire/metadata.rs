@@ -44,7 +44,7 @@ pub use session::*;
 pub use upload::*;
 pub use usage::*;
 
-pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
+pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession, SetClaim};
 pub use crate::model::{access::*, access_key::*, bucket::*, credential::*, joining::*, keeper::*, object::*};
 pub use crate::model::{acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*};

@@ -152,9 +152,10 @@ crate::requests! {
         125 change_owner    Once<ChangeOwner>        => ListEntry         [Client, Metadata] Write;
         126 excuse_members  ExcuseMembers            => Vec<NodeId>       [Admin, Metadata]  Admin;
         127 report_host     ReportHost               => Vec<NodeId>       [Host]             Role;
-       128 set_up_user       Once<SetUpUser>       => ()              [Admin, Metadata] Admin;
-       129 change_user       Once<ChangeUser>      => ChangedUser     [Admin, Metadata] Admin;
-       130 set_bucket_owner  Once<SetBucketOwner>  => BucketInfo      [Admin, Metadata] Admin;
+        128 set_up_user     Once<SetUpUser>          => ()                [Admin, Metadata] Admin;
+        129 change_user     Once<ChangeUser>         => ChangedUser       [Admin, Metadata] Admin;
+        130 set_bucket_owner Once<SetBucketOwner>     => BucketInfo        [Admin, Metadata] Admin;
+        131 resume_session  ResumeSession            => ()                [Client, Metadata] User;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -23,5 +23,5 @@ calls! {
     Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
     ListHolders, Once<RemoveHost>, RevokeIssuers,
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
-    FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost,
+    FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ResumeSession,
 }

@@ -82,8 +82,8 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
             ..ChangeUser::default()
         };
         match client.users().change(&locks).await {
-            Ok(_) | Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod)) => {}
-            Err(error) => return Err(error),
+            Err(error) if !error.needs_upgrade() => return Err(error),
+            _ => {}
         }
         client.buckets().set_limit(DEV_USER, DEV_BUCKETS).await?;
     }

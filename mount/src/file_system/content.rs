@@ -37,11 +37,12 @@ impl FileSystem {
         let file = self.volume.files.get(handle)?;
         let author = self.begin_change(self.session_through(handle, &file)?);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
-        self.volume.write(&file, offset, bytes, origin, author).await?;
+        let failed = |error: &Errno| self.handle_failure(handle, &file, *error);
+        self.volume.write(&file, offset, bytes, origin, author).await.inspect_err(failed)?;
         // The kernel does this itself for writes through its cache.
         if file.is_direct && origin != WriteOrigin::Mapping {
             if matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_DSYNC != 0) {
-                self.volume.synchronise(&file).await?
+                self.volume.synchronise(&file).await.inspect_err(failed)?
             } else {
                 self.volume.update_cache(&file).await
             }
@@ -84,7 +85,8 @@ impl FileSystem {
 
     /// Makes all changes of a file durable and visible, for fsync(2).
     pub async fn synchronise(&self, handle: HandleNumber) -> Result<(), Errno> {
-        self.volume.synchronise(&*self.volume.files.get(handle)?).await
+        let file = self.volume.files.get(handle)?;
+        self.volume.synchronise(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Like [`FileSystem::synchronise`] if the handle can change the file, for close(2). Releases the record locks of
@@ -92,7 +94,8 @@ impl FileSystem {
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
         let file = self.volume.files.get(handle)?;
         self.unlock_process(&file, owner).await?;
-        if file.is_writer { self.volume.flush(&file).await } else { Ok(()) }
+        let flushed = if file.is_writer { self.volume.flush(&file).await } else { Ok(()) };
+        flushed.inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.

@@ -75,6 +75,13 @@ impl FileSystem {
         Ok(self.session()?.or(self.volume.session_of_handle(file, handle)?))
     }
 
+    /// Handles the error of a change through a handle. After `EIO`, the program cannot tell what was stored.
+    pub(super) fn handle_failure(&self, handle: HandleNumber, file: &OpenFile, error: Errno) {
+        if error == Errno::IO {
+            self.volume.record_failure(self.session_through(handle, file).ok().flatten());
+        }
+    }
+
     /// Returns the tree for the changes of the caller.
     pub(super) fn tree(&self) -> Result<Tree, Errno> {
         Ok(self.volume.client.tree().clone().in_session(self.session()?))

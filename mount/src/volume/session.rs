@@ -1,6 +1,7 @@
 //! Keeps the session of the mount: renews it, holds open files that have no name, and sends claims that are unsettled.
 //!
-//! The mount opens a session with its first claim. When the cluster has ended it, the next claim opens another one.
+//! The mount opens a session with its first claim. The client resumes it if it has expired and that is safe. When it has ended for good,
+//! the next claim opens another one.
 
 use super::Volume;
 use crate::error::errno;
@@ -110,6 +111,12 @@ impl Volume {
     pub(super) async fn confirm_session(self: &Arc<Self>) -> Result<(), Errno> {
         let session = self.claims.current().ok_or(Errno::IO)?;
         self.unless_ended(&session, session.renew().await)?.map(drop).ok_or(Errno::IO)
+    }
+
+    /// Records that a call has failed or bytes were dropped, which depended on the locks of `session`. These locks then do not return
+    /// if the session has expired.
+    pub fn record_failure(&self, session: Option<SessionId>) {
+        self.claims.current().filter(|current| Some(current.id()) == session).inspect(|it| it.record_failure());
     }
 
     /// Watches a change that runs until the sender of `ended` is dropped.

@@ -82,6 +82,8 @@ impl Volume {
         progress: StoreProgress,
     ) {
         if inode.state.lock().can_undo(cause.into()) {
+            let session = inode.state.lock().pending.session;
+            self.record_failure(session);
             return inode.state.lock().discard_changes(Instant::now());
         }
         let (is_kept, has_failed_before) = {
@@ -110,6 +112,8 @@ impl Volume {
             tracing::error!(file = inode.describe(), cause = %std::io::Error::from(error), "the changes of a file are lost");
         }
         lock.take();
+        let session = inode.state.lock().pending.session;
+        self.record_failure(session);
         inode.state.lock().handle_lost(cause, Instant::now());
         if inode.state.lock().life.naming() == Naming::Absent {
             self.live.names.lock().remove_all(inode.id);

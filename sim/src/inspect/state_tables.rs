@@ -84,6 +84,8 @@ pub struct StateTables {
     /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     pub sessions: BTreeMap<SessionId, SessionRecord>,
+    /// The sessions that have expired, and can be resumed.
+    pub expired_sessions: BTreeSet<SessionId>,
     /// The sessions that lock or hold each file, with their locks.
     pub claims: BTreeMap<InodeId, FileClaims>,
     /// The files that each session locks or holds.
@@ -289,6 +291,7 @@ impl StateTables {
             Some(StateRecord::Freed(number, blob)) => set_row(&mut self.freed, number, blob, exists),
             Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
             Some(StateRecord::Session(id, session)) => set_row(&mut self.sessions, id, session, exists),
+            Some(StateRecord::ExpiredSession(id, _)) => set_key(&mut self.expired_sessions, id, exists),
             Some(StateRecord::Claims(inode, claims)) => set_row(&mut self.claims, inode, claims, exists),
             Some(StateRecord::ClaimedBy(claim, ())) => set_key(&mut self.claimed_by, claim, exists),
             Some(StateRecord::Usage(directory, usage)) => set_row(&mut self.usage, directory, usage, exists),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(super) struct LocksExcludeEachOther {
-    /// The sessions at the last check.
+    /// The sessions at the last check, with the expired ones that could be resumed.
     sessions: BTreeSet<SessionId>,
     /// The id for the next session at the last check.
     next: Option<SessionId>,
@@ -70,8 +70,14 @@ impl LocksExcludeEachOther {
         if count != tables.counters.sessions {
             return Err(format!("there are {count} sessions, and {} are counted", tables.counters.sessions));
         }
+        if let Some(session) = tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session)) {
+            return Err(format!("session {session} runs and has expired"));
+        }
         let new = self.next.replace(next).unwrap_or(SessionId(0))..next;
-        let known = std::mem::replace(&mut self.sessions, tables.sessions.keys().copied().collect());
+        let known = std::mem::replace(
+            &mut self.sessions,
+            tables.sessions.keys().chain(&tables.expired_sessions).copied().collect(),
+        );
         match self.sessions.difference(&known).find(|session| !new.contains(session)) {
             Some(session) => Err(format!("session {session} is new, but new ids are {new:?}")),
             None => Ok(count),

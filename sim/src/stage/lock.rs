@@ -5,7 +5,7 @@ use crate::mount::{Call, Descriptor, LockCall, LockedCounters, Program, Reply};
 use crate::verdict::AnyError;
 use crate::work_gate::WorkGate;
 use dfs_client::FileName;
-use dfs_core::id::NodeName;
+use dfs_core::id::{NodeName, SessionId};
 use dfs_core::wire::metadata::{ClaimOutcome, Lock, LockKind, LockMode, SetClaim};
 use dfs_mount::Errno;
 use std::time::Duration;
@@ -124,16 +124,33 @@ impl<'s> Stage<'s> {
         self.step(format_args!("a lock of {name} arrives after its unlock"), repeated).await;
     }
 
+    /// Returns the ids of all sessions.
+    pub async fn sessions(&self) -> Vec<SessionId> {
+        let listed = async { Ok(self.user.user.client().sessions().list().await?.iter().map(|it| it.id).collect()) };
+        self.step("list the sessions", listed).await
+    }
+
+    /// Requires this number of sessions.
+    pub async fn expect_sessions(&self, count: usize) {
+        let found = self.sessions().await;
+        let checked = async { require(found.len() == count, || format!("{found:?}")) };
+        self.step(format_args!("there are {count} sessions"), checked).await;
+    }
+
     /// Ends all sessions, as an operator can.
     pub async fn end_sessions(&self) {
+        self.end_these_sessions(self.sessions().await).await;
+    }
+
+    /// Ends some sessions, which may have expired.
+    pub async fn end_these_sessions(&self, sessions: Vec<SessionId>) {
         let ended = async {
-            let client = self.user.user.client();
-            for session in client.sessions().list().await? {
-                client.sessions().end(session.id).await?;
+            for session in &sessions {
+                self.user.user.client().sessions().end(*session).await?;
             }
             Ok(())
         };
-        self.step("end all sessions", ended).await;
+        self.step(format_args!("end the sessions {sessions:?}"), ended).await;
     }
 
     /// Lets programs in two mounts increment counters under locks for this time. No call may fail.

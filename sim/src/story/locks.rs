@@ -2,7 +2,7 @@
 
 use super::space::minutes;
 use super::{Stage, Story, milliseconds, seconds, story};
-use crate::fault::FaultKind::{Crash, Pause};
+use crate::fault::FaultKind::{Crash, Pause, Unplug};
 use crate::mount::Call::{Close, Open, Read, ReadFile, Rename, Sync, Unlink, Write, WriteFile};
 use crate::mount::{Access, LockCall, Program};
 use crate::stage::Nodes::{AllMetadata, AllStorage, Leader, Metadata, User};
@@ -15,6 +15,11 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Programs in two mounts increment counters under locks, and no increment is lost."),
         story("lock-holder-paused", 1, 3, holder_paused)
             .shows("A program that has lost its lock cannot write, unlink or rename until it closes the file."),
+        story("locks-return", 1, 3, locks_return)
+            .shows("A program keeps its locks and its bytes across a cut network, if nobody else has used its files."),
+        story("locks-stay-lost", 1, 3, locks_stay_lost).shows(
+            "Expired locks do not return after another lock, a change, a move, a failed call or an operator's word.",
+        ),
         story("lock-lost-unnoticed", 1, 3, lost_unnoticed)
             .shows("A program has lost its lock also if it locks again or unlocks before its mount knows that."),
         story("lock-lost-during-write", 1, 3, lost_during_write).shows(
@@ -91,6 +96,62 @@ async fn holder_paused(stage: &Stage<'_>) {
     stage.lock(&a, 1, RECORD).await;
     stage.expect_text(&mut a, Read(1, 0..100), "new").await;
     stage.execute(&mut a, [Unlink(journal())]).await;
+}
+
+async fn locks_return(stage: &Stage<'_>) {
+    let [mut a, mut b] = open_twice(stage).await;
+    stage.lock(&a, 1, RECORD).await;
+    // Each kind of request can be the first to find the session expired.
+    for first in [vec![Sync(1)], vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())], vec![]] {
+        stage.execute(&mut a, [Write(1, 0, "new".into())]).await;
+        stage.inject(Pause, User(1)).await;
+        stage.wait(minutes(1)).await;
+        stage.expect_sessions(0).await;
+        stage.execute(&mut b, [ReadFile("file".into())]).await;
+        stage.recover(User(1)).await;
+        stage.execute(&mut a, first).await;
+        stage.lock(&a, 1, FLOCK).await;
+        stage.fail_to_lock(&b, 1, RECORD, Errno::AGAIN).await;
+        stage.lock(&a, 1, &FLOCK.unlock()).await;
+    }
+    // A call waits while the network is cut.
+    stage.inject(Unplug, User(1)).await;
+    stage.execute(&mut a, [Write(1, 0, "NEW".into())]).await;
+    let heal = async {
+        tokio::time::sleep(seconds(40)).await;
+        stage.expect_sessions(0).await;
+        stage.recover(User(1)).await;
+    };
+    tokio::join!(biased; stage.execute(&mut a, [Sync(1)]), heal);
+    stage.fail_to_lock(&b, 1, RECORD, Errno::AGAIN).await;
+    stage.expect_text(&mut b, ReadFile("file".into()), "NEW").await;
+}
+
+async fn locks_stay_lost(stage: &Stage<'_>) {
+    let [mut a, mut b] = open_twice(stage).await;
+    for cause in 0..5 {
+        stage.lock(&a, 1, RECORD).await;
+        stage.execute(&mut a, [Write(1, 0, "mine".into()), Sync(1)]).await;
+        let sessions = stage.sessions().await;
+        stage.inject(Unplug, User(1)).await;
+        stage.wait(seconds(40)).await;
+        match cause {
+            0 => stage.lock(&b, 1, &FLOCK.shared()).await,
+            1 => stage.execute(&mut b, [Write(1, 0, "your".into()), Sync(1)]).await,
+            2 => {
+                stage
+                    .execute(&mut b, [Rename("file".into(), "moved".into()), Rename("moved".into(), "file".into())])
+                    .await
+            }
+            3 => stage.end_these_sessions(sessions).await,
+            _ => stage.expect_error(&mut a, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await,
+        }
+        stage.recover(User(1)).await;
+        stage.expect_error(&mut a, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await;
+        a.close_all().await;
+        stage.execute(&mut a, [Open(1, "file".into(), Access::UPDATE)]).await;
+        stage.expect_text(&mut b, ReadFile("file".into()), if cause == 1 { "your" } else { "mine" }).await;
+    }
 }
 
 async fn lost_unnoticed(stage: &Stage<'_>) {

@@ -16,7 +16,7 @@ use dfs_core::wire::metadata::Right::{Manage, Read, Write};
 use dfs_core::wire::metadata::{
     AbortUpload, Commit, CreateBlob, DeleteFiles, EndSession, Expect, FinishedUpload, FoundUpload, GroupPage,
     ListClaims, ListDeleted, ListFiles, ListUploads, LocateUpload, OpenEntry, OpenSession, RenewSession, RequestKey,
-    ResumeUpload, SetClaim, UploadTarget, UploadedBytes,
+    ResumeSession, ResumeUpload, SetClaim, UploadTarget, UploadedBytes,
 };
 use dfs_transport::peers::Destination;
 use std::time::Duration;
@@ -89,6 +89,7 @@ impl Tenant<'_> {
 
         drop(self.ask(&ListClaims { session, after: None }, &[]).await?);
         self.misuse(&RenewSession { session }).await?;
+        self.misuse(&ResumeSession { session }).await?;
         self.misuse(&SetClaim { number: 2, locks: None, ..claim }).await?;
         if let Ok(key) = self.user.new_key().await {
             self.misuse(&RequestKey { session: Some(session), ..key }.of(DeleteFiles { files: Vec::new() })).await?;

@@ -3,7 +3,9 @@
 use super::{Mounted, lacks_root};
 use crate::cluster::{Cluster, wait_until};
 use crate::s3::S3;
+use crate::s3::gateway::GatewayProcess;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 fn bucket(name: &str) -> (S3, Mounted) {
     let s3 = S3::shared();
@@ -202,4 +204,71 @@ fn the_helper_waits_for_a_late_cluster_and_repairs_a_dead_mount() {
         for process in /proc/[0-9]*; do if grep -qas "$LOCAL/late.log" $process/cmdline; then kill -9 ${process#/proc/} || true; fi; done
         soon eval '! ls late 2> /dev/null'; helper defaults; is content cat late/f"#,
     );
+}
+
+#[test]
+fn status_names_the_files_whose_unused_bytes_fill_a_quota() {
+    needs!();
+    let mounted = Mounted::new(Cluster::start(1, 1), &[]);
+    // The quota is lowered afterwards, because a mount would merge the files before it fails a write.
+    mounted.run(
+        r#"mkdir d; head -c 900000 /dev/urandom | $DFS put - $PREFIX/d/cut; truncate -s 600000 d/cut; $DFS quota $PREFIX --bytes 150000
+        soon eval '[[ $($DFS status || true) == *"the worst: $PREFIX/d/cut"* ]]'"#,
+    );
+}
+
+#[test]
+fn a_full_temporary_directory_fails_the_write_and_the_old_content_can_be_restored() {
+    needs!("python3", "mount");
+    if lacks_root() {
+        return;
+    }
+    let mounted = Mounted::shared();
+    mounted.run(
+        r#"echo old > f; cd $LOCAL; mkdir small m; mount -t tmpfs -o size=1m none small; trap 'cd /; $DFS umount $LOCAL/m; umount -l $LOCAL/small' EXIT
+        $DFS mount -d m --prefix $PREFIX --temp-dir small --log small.log
+        # Bytes that are written backwards cannot be uploaded meanwhile.
+        fails 'No space left' python3 -c 'import os
+file = os.open("m/f", os.O_WRONLY | os.O_TRUNC)
+for at in range(200, 0, -1): os.pwrite(file, bytes(1 << 20), at << 20)'
+        grep -q 'undelete --overwrite' small.log; $DFS undelete --overwrite $PREFIX/f; is old $DFS cat $PREFIX/f"#,
+    );
+}
+
+#[test]
+fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
+    needs!("unshare", "mount", "pkill");
+    if lacks_root() {
+        return;
+    }
+    // mount(8) looks for its helpers only in /sbin, so the test has a private one.
+    Mounted::shared().run(
+        r#"echo content > f; cd $LOCAL; mkdir m sbin; ln -s $DFS sbin/mount.dfs; export XDG_CONFIG_HOME=$LOCAL; $DFS cluster add named $DFS_CLUSTER
+        echo "named:$PREFIX $LOCAL/m dfs _netdev,noatime,log=$LOCAL/fstab.log 0 0" > fstab; export -f is fails soon
+        unshare --mount bash -ec 'mount --bind sbin /sbin; trap "$DFS umount m" EXIT
+            mount -a -T fstab; is content cat m/f; mount -a -T fstab; is 1 grep -c " $LOCAL/m " /proc/self/mounts
+            pkill -KILL -f "^dfs-cli mount .* $LOCAL/m "; fails "not connected" stat -f m
+            mount -a -T fstab; is content cat m/f'"#,
+    );
+}
+
+#[test]
+fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
+    needs!();
+    let (s3, mounted) = bucket("doors-endless");
+    mounted.run("truncate -s 15T holes");
+    let gateway = GatewayProcess::start(&s3, &[]);
+    let (mut connection, idle) = (gateway.s3.connect(), gateway.cpu_ticks());
+    let copy = gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");
+    connection.write(&copy.header("x-amz-checksum-algorithm", "SHA256").bytes());
+    wait_until("the gateway hashes", || gateway.cpu_ticks() > idle + 50);
+    drop(connection);
+    let mut last = (Instant::now(), gateway.cpu_ticks());
+    wait_until("the gateway has been idle for two seconds", || {
+        if gateway.cpu_ticks() > last.1 + 3 {
+            last = (Instant::now(), gateway.cpu_ticks());
+        }
+        last.0.elapsed().as_secs() >= 2
+    });
+    s3.get("/doors-endless/copy").send().fails(404, "NoSuchKey");
 }

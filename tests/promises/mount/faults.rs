@@ -97,3 +97,14 @@ fn everything_works_during_a_chaos_tour() {
     }
     println!("{}{rounds} rounds of all tests", ended(tour).succeeds().stdout);
 }
+
+#[test]
+fn df_never_shows_a_full_cluster_during_an_election() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(3, 3), &[]);
+    let leader = mount.cluster.leader();
+    mount.run(&format!(
+        r#"has_room() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
+        soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#
+    ));
+}

@@ -129,6 +129,25 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
 }
 
 #[test]
+fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
+    needs!("flock");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    let (second, process) = (first.again(&[]), first.process.id());
+    let script = format!(
+        r#""$DFS" settings set session_lease_ms=5s; trap 'kill -CONT {process}' EXIT; cd $LOCAL
+        expire() {{ kill -STOP {process}; soon eval '[[ $("$DFS" locks) != *exclusive* ]]'; }}
+        mkfifo go
+        (exec 8>$ROOT/disk; flock 8; printf one >&8; : >locked; read -r _ <go; printf two >&8; sync $ROOT/disk; : >stored
+            read -r _ <go; fails Input/output bash -c 'echo three >&8 && sync $ROOT/disk') &
+        holder=$!; soon test -e locked; expire; kill -CONT {process}; echo >go; soon test -e stored
+        is onetwo cat $OTHER/disk; fails '' flock -n $OTHER/disk true; [[ $("$DFS" events) == *'got its locks back'* ]]
+        expire; fails 'can no longer return' "$DFS" locks --end 1 --yes; kill -CONT {process}; echo >go; wait $holder
+        is onetwo cat $OTHER/disk"#
+    );
+    first.run_with(&second, &script);
+}
+
+#[test]
 fn a_lock_is_lost_also_if_its_program_locks_again_or_unlocks_before_the_mount_knows() {
     needs!("python3");
     let script = r#"echo old >f; python3 - <<'END'

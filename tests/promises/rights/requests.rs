@@ -308,6 +308,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Nothing, it.once(ReserveInodes)),
         case(By::Nothing, it.once(OpenSession { label: String::new() })),
         case(By::Nothing, RenewSession { session }),
+        case(By::Nothing, ResumeSession { session }),
         case(By::Nothing, ListSessions { after: None }),
         // The first session is the reader's, and has a lock by now.
         case(By::Nothing, ListClaims { session: SessionId(session.0.min(1)), after: None }),

@@ -47,6 +47,12 @@ impl GatewayProcess {
         kib.trim().parse::<u64>().unwrap() / 1024
     }
 
+    /// Returns the CPU time that the process has used, in ticks of 10 ms.
+    pub fn cpu_ticks(&self) -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.as_ref().unwrap().id())).unwrap();
+        stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
     /// Sends a signal to the process.
     pub fn signal(&self, sent: Signal) {
         signal(self.child.as_ref().unwrap(), sent);

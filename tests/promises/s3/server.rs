@@ -17,6 +17,9 @@ use std::time::Duration;
 /// Larger than the buffers of a connection on loopback.
 const LARGE: usize = 32 << 20;
 
+/// Number of connections that send requests without a key. Far more than have a turn.
+const FLOODERS: usize = 400;
+
 /// Lets a test see which certificate a server has.
 #[derive(Debug)]
 struct AcceptAny(WebPkiSupportedAlgorithms);
@@ -297,4 +300,23 @@ fn oversized_and_stalled_requests_end() {
     assert!(reader.rest().len() < LARGE);
     assert_eq!(gateway.metric("reserved_memory_bytes"), 0.0);
     s3.head("/stalled/a").send().fails(404, "");
+}
+
+#[test]
+fn a_signed_request_overtakes_a_flood_of_requests_without_a_key() {
+    let gateway = GatewayProcess::start(&S3::start(1, 1, 1), &[]);
+    let s3 = &gateway.s3;
+    s3.put(&format!("/{}/f", s3.bucket("flooded"))).body("content").send().succeeds();
+    let refused = || gateway.log().matches("AccessDenied").count();
+    let flood = s3.anonymous().get("/flooded/f").bytes().repeat(100);
+    let mut connections: Vec<Connection> = (0..FLOODERS).map(|_| s3.connect()).collect();
+    connections.iter_mut().for_each(|connection| connection.write(&flood));
+    wait_until("each connection has had a turn", || refused() > FLOODERS);
+    // Without turns, each request to the leader would wait behind one of each connection. This counts requests instead of seconds.
+    let (before, mut connection) = (refused(), s3.connect());
+    for _ in 0..10 {
+        s3.head("/flooded/f").send_on(&mut connection).succeeds();
+    }
+    let overtaking = refused() - before;
+    assert!(overtaking < 10 * FLOODERS / 2, "{overtaking}");
 }

@@ -77,6 +77,7 @@ impl NamespaceServer {
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
             RenewSession => self.renew(request, client),
+            ResumeSession => self.resume_session(request, client),
             EndSession => self.sessions.end(raft, &self.events, request.session, client),
             SetClaim => self.set_claim(request, client),
             FindConflict => self.find_conflict(request, client),
@@ -102,7 +103,7 @@ impl NamespaceServer {
             // The cluster.
             WhoLeads => ready(Ok(raft.leadership())),
             ListNodes => self.nodes(request, deadline),
-            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.limited_to(level)),
+            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).limited_to(level)),
             NodeHistory => self.history(request, deadline),
             ShowTime => raft.look_up(|view| meta::time(view)),
             ShowSettings => self.settings(),

@@ -23,9 +23,11 @@ const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Maximum time for a count of the quotas. After that, the quotas that were read count.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
-/// The last count of the quotas that are nearly full, and its time. Clones share it.
+/// The problems that the last count of the quotas has found, and its time. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct QuotaCount(Arc<Mutex<Option<(Instant, u64)>>>);
+pub struct QuotaCount(Arc<Mutex<Option<TimedProblems>>>);
+
+type TimedProblems = (Instant, Vec<Problem>);
 
 /// All nodes of the cluster, as the leader knows them.
 #[derive(Clone, Copy)]
@@ -59,7 +61,7 @@ impl NamespaceServer {
         let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
         let newer = self.endpoint.newer_storage_nodes();
         let refusing = nodes.registered.iter().filter(|record| newer.contains(&record.node)).count() as u64;
-        let (newest, full_quotas) = (self.endpoint.build().levels.newest, self.count_full_quotas().await);
+        let newest = self.endpoint.build().levels.newest;
         let found = [
             totals.history.outdated_by.map(Problem::MetadataOutdated),
             (refusing > 0).then_some(Problem::HistoryRefused(refusing)),
@@ -67,10 +69,10 @@ impl NamespaceServer {
             (spread.confined > 0).then_some(Problem::ChunksOnOneHost(spread.confined)),
             (spread.confined == 0 && !spread.is_checked).then_some(Problem::CopiesUnchecked),
             (spread.has_single_copies || settings.replication == 1).then_some(Problem::SingleCopies),
-            (full_quotas > 0).then_some(Problem::QuotasNearlyFull(full_quotas)),
             (level < newest).then_some(Problem::UpgradeNotFinalized(newest)),
         ];
         let mut problems: Vec<Problem> = found.into_iter().flatten().collect();
+        problems.extend(self.quota_problems().await);
         problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts()));
         problems.extend(health::limit_problems(totals.revocations, totals.sessions));
         problems.extend(self.node_problems(nodes));
@@ -124,15 +126,27 @@ impl NamespaceServer {
         Ok(problems)
     }
 
-    async fn count_full_quotas(&self) -> u64 {
-        let kept = self.full_quotas.0.lock().filter(|(counted, _)| counted.elapsed() < QUOTA_COUNT_KEPT);
-        if let Some((_, full)) = kept {
-            return full;
+    async fn quota_problems(&self) -> Vec<Problem> {
+        let kept = self.full_quotas.0.lock().clone().filter(|(counted, _)| counted.elapsed() < QUOTA_COUNT_KEPT);
+        if let Some((_, problems)) = kept {
+            return problems;
         }
-        let mut full = 0;
-        let _ =
-            timeout(QUOTA_COUNT_WITHIN, self.for_each_quota(|quota| full += u64::from(quota.is_nearly_full()))).await;
-        *self.full_quotas.0.lock() = Some((Instant::now(), full));
-        full
+        let (mut full, mut wasteful, mut first) = (0, 0, None);
+        let count = self.for_each_quota(|quota| {
+            full += u64::from(quota.is_nearly_full());
+            if quota.is_wasteful() {
+                wasteful += 1;
+                first.get_or_insert(quota);
+            }
+        });
+        let _ = timeout(QUOTA_COUNT_WITHIN, count).await;
+        let mut problems = Vec::from_iter((full > 0).then_some(Problem::QuotasNearlyFull(full)));
+        if let Some(quota) = first {
+            let files =
+                timeout(QUOTA_COUNT_WITHIN, self.raft.read_local(move |view| meta::wasteful_files(view, &quota)));
+            problems.push(Problem::WastefulFiles(wasteful, files.await.ok().and_then(Result::ok).unwrap_or_default()));
+        }
+        *self.full_quotas.0.lock() = Some((Instant::now(), problems.clone()));
+        problems
     }
 }

@@ -4,7 +4,7 @@ use super::NamespaceServer;
 use dfs_core::limit::LOCK_WAIT_MS;
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, RenewSession, SetClaim};
+use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, RenewSession, ResumeSession, SetClaim};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,6 +12,11 @@ impl NamespaceServer {
     pub(super) async fn renew(&self, request: RenewSession, client: &Caller) -> Result<Duration, Refusal> {
         let lease = self.look_up(client, move |access| access.session_lease(request.session)).await?;
         self.sessions.renew(request.session).map(|()| lease)
+    }
+
+    pub(super) async fn resume_session(&self, request: ResumeSession, client: &Caller) -> Result<(), Refusal> {
+        self.raft.write_for(client, request).await?;
+        self.sessions.renew(request.session)
     }
 
     pub(super) async fn set_claim(&self, request: SetClaim, client: &Caller) -> Result<ClaimOutcome, Refusal> {

@@ -20,8 +20,8 @@ use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::descent::Ancestor;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ChangeUser, UserSettings};
-use dfs_core::wire::metadata::{HOMES, Home, InvitedRole, Quota};
+use dfs_core::wire::metadata::ChangeUser;
+use dfs_core::wire::metadata::{HOMES, InvitedRole, Quota};
 use dfs_lab::client_file::IssuedClientFile;
 use setting::{SettingArgs, allow_buckets};
 
@@ -257,17 +257,7 @@ impl AddArgs {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
         let settings = self.settings.of_new_user();
-        let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
-        let is_plain = UserSettings { quota: Quota::default(), ..settings } == UserSettings::default();
-        match client.users().set_up(name, home_with(Quota::default()), settings).await {
-            // Until the cluster is upgraded, the quota is that of the home.
-            Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
-                if is_plain && (home.is_some() || settings == UserSettings::default()) =>
-            {
-                client.users().add(name, home_with(settings.quota)).await?;
-            }
-            added => added?,
-        }
+        client.users().set_up(name, home.clone(), settings).await?;
         let quota =
             if settings.quota == Quota::default() { String::new() } else { format!(", and {}", settings.quota) };
         match home {

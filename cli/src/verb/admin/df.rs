@@ -10,16 +10,13 @@ use dfs_client::Client;
 use dfs_client::ClientError;
 use dfs_client::failure::Failure;
 use dfs_client::failure::FailureKind;
+use dfs_client::report::own_spaces;
 use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::Space;
 use dfs_core::wire::metadata::{FileTarget, KeeperNames};
 use std::collections::BTreeMap;
-
-/// Maximum number of directories that are shown to a user.
-const OWN_DIRECTORIES_MAX: usize = 50;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,16 +70,7 @@ impl DfArgs {
 
     /// Shows what a mount of each directory of the user would show.
     async fn show_own(&self, client: &Client) -> Result<(), Failure> {
-        let user = client.users().who_am_i().await?.user;
-        let mut grants = client.grants().usable_by(&user).await?;
-        grants.sort_by_key(|grant| (Some(grant.directory) != *user.home, grant.name.clone()));
-        grants.dedup_by_key(|grant| grant.directory);
-        let mut rows = Vec::new();
-        for grant in grants.iter().take(OWN_DIRECTORIES_MAX) {
-            let Space { total_bytes, free_bytes, .. } = client.tree().space(grant.directory).await?;
-            let figures = SpaceFigures { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes), free_bytes };
-            rows.push((format!("{}/", grant.name), figures));
-        }
+        let rows = own_spaces(client).await?;
         let none = || {
             Failure::new(FailureKind::Denied, "you have no grant on any directory")
                 .hint("an administrator gives one with `dfs-cli grant`")

@@ -64,8 +64,9 @@ impl LocksArgs {
 
     async fn end(&self, world: &World, client: &Client, id: SessionId) -> Result<(), Failure> {
         let Some(session) = client.sessions().list().await?.into_iter().find(|session| session.id == id) else {
+            client.sessions().end(id).await?;
             return Err(Failure::new(FailureKind::NotFound, format_args!("there is no session {id}"))
-                .hint("see `dfs-cli locks`"));
+                .hint("see `dfs-cli locks`; if it has expired, its locks can no longer return"));
         };
         let (label, files) = (session.label.escape_debug(), count(session.files.into(), "file", "files"));
         let question =

@@ -2,7 +2,7 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::many_files::{check_complete, failure_notes};
+use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
@@ -10,6 +10,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::check_complete;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{NameBytes, OperationId, Removal, Tree};

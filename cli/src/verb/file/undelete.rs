@@ -2,28 +2,24 @@
 
 use super::purge::for_each_deleted;
 use crate::command::connect::ClusterArgs;
-use crate::command::many_files::{check_complete, failure_notes};
-use crate::command::moment::{Moment, parse_moment};
+use crate::command::many_files::failure_notes;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
-use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::{RemotePath, Selection};
-use dfs_client::report::moment::{parse_span, span};
-use dfs_client::{Client, ClientError, EarlierOperation, NameBytes, Replace, Restoration, RestoreScope};
+use dfs_client::report::moment::parse_span;
+use dfs_client::report::moment::{Moment, parse_moment};
+use dfs_client::{Client, ClientError, NameBytes, Replace, RestoreScope};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::BucketRefusal;
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileTarget, ListEntry, RemovalReason};
 use std::time::Duration;
-
-/// Maximum number of earlier operations that are listed.
-const EARLIER_SHOWN_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -176,8 +172,8 @@ impl UndeleteArgs {
         let mut failed = failure_notes("not restored");
         let restoration =
             client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text().to_string(), error)).await;
-        let earlier = earlier_operations(&restoration.earlier);
-        let outcome = summary(prefix, restoration).map(|restored| self.report(&restored));
+        let earlier = restoration.earlier_operations();
+        let outcome = restoration.summary(prefix).map(|restored| self.report(&restored));
         if let Some(earlier) = earlier {
             self.report(&earlier);
         }
@@ -211,21 +207,6 @@ fn restored(entry: &ListEntry) -> String {
     }
 }
 
-/// Lists the operations that were not undone, if there are any.
-fn earlier_operations(earlier: &[EarlierOperation]) -> Option<String> {
-    if earlier.is_empty() {
-        return None;
-    }
-    let mut text = "earlier operations were not undone; --since TIME undoes them too:".to_owned();
-    for operation in earlier.iter().take(EARLIER_SHOWN_MAX) {
-        text += &format!("\n  {} ago: {} removed", span(operation.age), count(operation.items, "name", "names"));
-    }
-    if earlier.len() > EARLIER_SHOWN_MAX {
-        text += "\n  and more: see `dfs-cli list --deleted`";
-    }
-    Some(text)
-}
-
 /// Adds what the user can do to the error of a single file.
 fn explain(error: ClientError) -> Failure {
     let is_conflict = matches!(error, ClientError::Refused(Refusal::NameConflict));
@@ -241,37 +222,6 @@ fn explain(error: ClientError) -> Failure {
         _ => return failure,
     };
     failure.hint(hint)
-}
-
-/// Describes the result of `-r`. Fails if files with the prefix may be left, or if there were none.
-fn summary(prefix: &NameBytes, restoration: Restoration) -> Result<String, Failure> {
-    let Restoration { files, directories, bytes, blocked, newer, failed, stopped, earlier } = restoration;
-    let mut restored = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
-    if directories > 0 {
-        restored += &format!(" and {}", count(directories, "directory", "directories"));
-    }
-    if blocked > 0 {
-        restored += &format!("; skipped {} (name in use)", count(blocked, "file", "files"));
-    }
-    if newer > 0 {
-        restored += &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
-    }
-    check_complete(&restored, "restored", failed, stopped)?;
-    if files + directories > 0 {
-        return Ok(restored);
-    }
-    if blocked > 0 {
-        return Err(
-            Failure::new(FailureKind::AlreadyExists, restored).hint("restore single files under other names with --to")
-        );
-    }
-    if newer > 0 {
-        return Err(
-            Failure::new(FailureKind::NotFound, restored).hint("`dfs-cli list --deleted` shows what can be restored")
-        );
-    }
-    let which = if earlier.is_empty() { "no deleted file" } else { "no file that was deleted in this time" };
-    Err(Failure::new(FailureKind::NotFound, format_args!("{which} has a name that begins with {prefix:?}")))
 }
 
 #[cfg(test)]
@@ -295,36 +245,5 @@ mod tests {
         assert_eq!(name("7", 0).unwrap().to_string().as_str(), "a");
         assert_eq!(name("7", 1).unwrap_err().message, "inode 7 already exists as a");
         assert_eq!(name("7@230", 1).unwrap().to_string().as_str(), "a");
-    }
-
-    #[test]
-    fn earlier_operations_are_listed_with_their_age() {
-        let operation = |items| EarlierOperation { age: Duration::from_secs(250), items };
-        assert_eq!(earlier_operations(&[]), None);
-        let many: Vec<EarlierOperation> = (1..50).map(operation).collect();
-        let text = earlier_operations(&many).unwrap();
-        let lines: Vec<&str> = text.lines().collect();
-        assert_eq!((lines[2], lines.len()), ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2));
-        let too_recent = summary(&"a/".into(), Restoration { earlier: many, ..Restoration::default() }).unwrap_err();
-        assert!(
-            too_recent.kind == FailureKind::NotFound && too_recent.message.contains("in this time"),
-            "{too_recent}"
-        );
-    }
-
-    #[test]
-    fn the_exit_code_says_whether_all_is_restored() {
-        let done = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
-        assert_eq!(summary(&"a/".into(), done()).unwrap(), "restored 2 files (2 KiB)");
-        let only_directory = summary(&"a/".into(), Restoration { directories: 1, ..Restoration::default() }).unwrap();
-        assert_eq!(only_directory, "restored 0 files (0 B) and 1 directory");
-        let some_blocked = summary(&"a/".into(), Restoration { blocked: 3, ..done() }).unwrap();
-        assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
-        let all_blocked = summary(&"a/".into(), Restoration { blocked: 1, ..Restoration::default() }).unwrap_err();
-        assert_eq!(all_blocked.kind, FailureKind::AlreadyExists);
-        assert_eq!(summary(&"a/".into(), Restoration { failed: 1, ..done() }).unwrap_err().kind, FailureKind::Other);
-        assert_eq!(summary(&"a/".into(), Restoration::default()).unwrap_err().kind, FailureKind::NotFound);
-        let failure = summary(&"a/".into(), Restoration { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
-        assert!(failure.message.starts_with("restored 2 files (2 KiB), then stopped: "), "{failure}");
     }
 }

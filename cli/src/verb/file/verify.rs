@@ -16,7 +16,7 @@ use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verifica
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{KeeperNames, ListEntry};
+use dfs_core::wire::metadata::ListEntry;
 use dfs_transfer::TreeSize;
 use std::pin::pin;
 use std::time::Duration;
@@ -89,14 +89,14 @@ impl VerifyArgs {
             printed = show(self.json, json, || report_text(&report, began.elapsed()));
         }
         outcome?;
-        verdict(&report).and(printed)
+        report.verdict().and(printed)
     }
 
     async fn verify(&self, client: &Client, results: &Verification) -> Result<(), Failure> {
         let selection = match &self.target {
             Target { path: Some(path), .. } => match path.select(client).await {
                 // A key that is deleted can still have older versions.
-                Err(missing) if missing.kind == FailureKind::NotFound => kept_at(client, path).await?.ok_or(missing)?,
+                Err(missing) if missing.kind == FailureKind::NotFound => path.kept(client).await?.ok_or(missing)?,
                 selection => selection?,
             },
             Target { name: Some(name), .. } => Selection::File(name.clone()),
@@ -136,47 +136,6 @@ impl VerifyArgs {
     }
 }
 
-/// Returns the file or directory that `path` names, if it has only keepers other than files.
-pub async fn kept_at(client: &Client, path: &RemotePath) -> Result<Option<Selection>, Failure> {
-    for selection in path.selections() {
-        let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
-        if client.tree().keepers(names).next().await?.is_some() {
-            return Ok(Some(selection));
-        }
-    }
-    Ok(None)
-}
-
-/// Fails if not all copies are intact.
-fn verdict(report: &VerificationReport) -> Result<(), Failure> {
-    let CopyCounts { damaged, missing, unchecked, .. } = report.copies();
-    let (bad, lost) = (damaged + missing, report.lost_chunks);
-    if lost > 0 {
-        let first = report.affected.iter().find(|file| file.problems.lost_chunks > 0);
-        let first = first.map(|file| format!(", first in {}", label(file))).unwrap_or_default();
-        let message = format!("{} no intact copy{first}", count(lost, "chunk has", "chunks have"));
-        let hint =
-            "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
-        return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
-    }
-    if bad > 0 {
-        let message = format!("{} damaged or missing", count(bad, "copy is", "copies are"));
-        let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
-        return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
-    }
-    if unchecked > 0 {
-        let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
-        return Err(
-            Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes")
-        );
-    }
-    Ok(())
-}
-
-fn label(file: &AffectedFile) -> String {
-    format!("{}{}", file.name, file.role.suffix())
-}
-
 fn report_text(report: &VerificationReport, took: Duration) -> String {
     let VerificationReport { files, gone, chunks, bytes, nodes, affected, affected_files, .. } = report;
     let mut text = String::new();
@@ -192,7 +151,13 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
     if !affected.is_empty() {
         let mut table = Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
         for file @ AffectedFile { problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
-            table.row([&label(file), &problems.damaged, &problems.missing, &problems.unchecked, &problems.lost_chunks]);
+            table.row([
+                &file.label(),
+                &problems.damaged,
+                &problems.missing,
+                &problems.unchecked,
+                &problems.lost_chunks,
+            ]);
         }
         text += &table.to_string();
         let more = affected_files.saturating_sub(FILES_SHOWN_MAX as u64);
@@ -247,7 +212,7 @@ mod tests {
     #[test]
     fn the_exit_code_says_whether_all_copies_are_intact() {
         let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
-        let outcome = |copies, lost| verdict(&report(copies, lost)).map_err(|failure| (failure.kind, failure.message));
+        let outcome = |copies, lost| report(copies, lost).verdict().map_err(|failure| (failure.kind, failure.message));
         assert_eq!(outcome(intact, 0), Ok(()));
         let unchecked = CopyCounts { unchecked: 1, ..intact };
         assert_eq!(outcome(unchecked, 0), Err((FailureKind::Unavailable, "1 copy was not checked".to_owned())));

@@ -15,10 +15,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
 use dfs_core::id::NodeName;
-use dfs_lab::launcher::{Launcher, Layout, LocalNode, RequestedShape};
+use dfs_lab::launcher::report::LocalClusterReport;
+use dfs_lab::launcher::{Launcher, LocalNode, RequestedShape};
 use dfs_transport::world::World;
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
@@ -155,17 +154,7 @@ impl DirectoryArgs {
 
     pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
         let path = self.dir.clone().map_or_else(|| self.choice.local_path(), Ok)?;
-        if !path.is_file() {
-            return Launcher::new(world, &path, false, build::program());
-        }
-        let path = std::path::absolute(&path).map_err(|cause| Failure::local_file("find", &path, &cause))?;
-        let layout = Layout::of(path.parent().unwrap_or(&path))?;
-        // Another cluster file may be in the same directory as a local cluster, and describe another cluster.
-        if layout.client() == path && layout.record().exists() {
-            return Launcher::new(world, layout.root(), false, build::program());
-        }
-        Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
-            .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
+        Launcher::find(world, &path, build::program())
     }
 
     /// Returns true if the command line itself selects the cluster.
@@ -221,7 +210,11 @@ impl ClusterVerb {
             ClusterVerb::Status { json, directory } => {
                 let launcher = directory.launcher(world)?;
                 let (nodes, root) = (launcher.nodes()?, launcher.layout().root().display());
-                return show(json, || status_json(&root.to_string(), &nodes), || format!("{root}\n{}", table(&nodes)));
+                return show(
+                    json,
+                    || LocalClusterReport::new(&root.to_string(), &nodes),
+                    || format!("{root}\n{}", table(&nodes)),
+                );
             }
             ClusterVerb::Env { json, directory } => return env::print(&directory.launcher(world)?.s3()?, json),
             ClusterVerb::Logs { node, lines, directory } => return logs(&directory.launcher(world)?, node, lines),
@@ -272,37 +265,6 @@ fn table(nodes: &[LocalNode]) -> Table<4> {
         table.row([&node.name, &state, &pid, &node.address]);
     }
     table
-}
-
-/// The output of `cluster status`.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct LocalClusterReport {
-    /// The cluster directory.
-    directory: String,
-    /// The nodes of the local cluster.
-    nodes: Vec<LocalNodeReport>,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-struct LocalNodeReport {
-    /// The name, such as `metadata-1`.
-    name: String,
-    /// Where the node listens: a TCP address for a gateway, else a UDP address.
-    address: String,
-    /// The id of its process; null if the node is not running.
-    pid: Option<i32>,
-    /// The path of its log file.
-    log: String,
-}
-
-fn status_json(directory: &str, nodes: &[LocalNode]) -> LocalClusterReport {
-    let node = |node: &LocalNode| LocalNodeReport {
-        name: node.name.to_string(),
-        address: node.address.to_string(),
-        pid: node.pid,
-        log: node.log.display().to_string(),
-    };
-    LocalClusterReport { directory: directory.to_owned(), nodes: nodes.iter().map(node).collect() }
 }
 
 fn logs(launcher: &Launcher, node: Option<NodeName>, lines: usize) -> Result<(), Failure> {
@@ -362,7 +324,7 @@ mod tests {
             LocalNode { name: "storage-2".parse().unwrap(), address: ([127, 0, 0, 1], 20_001).into(), pid: None, log };
         let shown = table(std::slice::from_ref(&node)).to_string();
         assert_eq!(shown.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
-        let json = value(&status_json("/c", &[node]));
+        let json = value(&LocalClusterReport::new("/c", &[node]));
         assert!(json["nodes"][0]["pid"].is_null(), "{json}");
     }
 }

@@ -155,6 +155,13 @@ pub enum EventDetails {
         /// The name in the certificate of the operator who has ended it; null if it has expired.
         by: Option<String>,
     },
+    /// A mount whose session had expired has got its locks back. The kind is `session`.
+    SessionResumed {
+        /// The id of the session.
+        session: u64,
+        /// The host and the mount point, as the mount has reported them.
+        label: String,
+    },
     /// An operator gave up the chunks of files that recoveries have lost, with `meta discard-unknown`. The kind is
     /// `recovery`.
     UnknownChunksDiscarded {
@@ -487,6 +494,7 @@ impl From<&Decision> for EventDetails {
                 name: place.name.map(|name| format!("{name}{}", role.suffix())),
                 others,
             },
+            Decision::SessionResumed { session, label } => EventDetails::SessionResumed { session: session.0, label },
             Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
             Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },
             Decision::BucketCreated { by, place, owner } => {

@@ -4,11 +4,11 @@ use super::{Access, Permit};
 use crate::id::{InodeId, SessionId};
 use crate::limit::CHECKED_INODES_MAX;
 use crate::meta::inode::{inodes, reservation};
-use crate::meta::session::{claim, lifetime};
+use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::state::{CLAIMS, SESSIONS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
-use crate::model::{FileTarget, ListEntry, Lock, LockMode, Right, Rights, SetClaim};
+use crate::model::{FileTarget, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -38,6 +38,14 @@ impl Access<'_> {
             return self.permit(&FileTarget::Inode(request.inode));
         }
         self.require_open(request.inode, needed)
+    }
+
+    /// Resuming a session needs the rights for all its locks.
+    pub(in crate::meta) fn may_resume(&self, request: &ResumeSession) -> Result<Permit, MetadataError> {
+        for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
+            self.require_open(inode, needed_for(&locks))?;
+        }
+        Ok(Permit::ALL)
     }
 
     /// Checks that the caller may have a file open, and has the `needed` rights on it. A file that is not stored yet belongs to the

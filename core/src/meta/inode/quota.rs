@@ -7,6 +7,7 @@ use super::usage::{self, QuotaUsage};
 use super::{account, description, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::DISPLACED_BYTES_ALLOWED;
+use crate::limit::UNUSED_QUOTAS_MAX;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{AccountRecord, Amount, Charges, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
@@ -24,9 +25,6 @@ const STORED_QUOTAS_MAX: i128 = 3;
 
 /// A user may have overwritten this many times the quota in place, if that is more than [`DISPLACED_BYTES_ALLOWED`].
 const DISPLACED_QUOTAS_MAX: u64 = 2;
-
-/// The unused parts of the blobs of edited files may have this many times the quota. A merge may exceed that as it does the quota.
-const UNUSED_QUOTAS_MAX: i128 = 2;
 
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
@@ -93,7 +91,7 @@ fn check_unused(
     change: QuotaUsage,
 ) -> Result<(), MetadataError> {
     let (stored, unused) = (change.used.bytes + change.unused_bytes, before.unused_bytes + change.unused_bytes);
-    let is_exceeded = |limit: &u64| stored > 0 && unused > UNUSED_QUOTAS_MAX * i128::from(*limit);
+    let is_exceeded = |limit: &u64| stored > 0 && unused > i128::from(UNUSED_QUOTAS_MAX) * i128::from(*limit);
     let Some(limit) = quota.bytes.filter(is_exceeded) else { return Ok(()) };
     let (used, needed) = (saturated(before.used.bytes + before.unused_bytes), saturated(stored));
     let (name, kind) = (directory_name(view, directory)?, QuotaKind::Bytes);

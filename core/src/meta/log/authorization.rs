@@ -30,6 +30,7 @@ impl Command {
             | Command::CheckedRevokeKey(_)
             | Command::RecordRevocations(_)
             | Command::TakeClaims(_)
+            | Command::ExpireSession(_)
             | Command::ExpireObjects(_)
             | Command::ImportKeySecret(_)
             | Command::SetBucketLimit(_)
@@ -77,6 +78,7 @@ impl Command {
             Command::SetKeeperCopies(request) => access.may_set_keeper_copies(request),
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),
+            Command::ResumeSession(request) => access.may_resume(request),
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => access.may_add_key(&add.record.info),

@@ -42,7 +42,7 @@ use crate::meta::record::ReservedIds;
 use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::UncountCopies;
 use crate::meta::replica::{receipt, surplus};
-use crate::meta::session::{claim, lifetime};
+use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
@@ -61,7 +61,7 @@ use crate::model::{
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
 };
-use crate::model::{ChangeUser, ChangedUser, DescribeHost, SetBucketOwner, SetUpUser};
+use crate::model::{ChangeUser, ChangedUser, DescribeHost, ExpireSession, ResumeSession, SetBucketOwner, SetUpUser};
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
@@ -223,6 +223,8 @@ commands! {
     once       SetUpUser       => Option<EventPlace>, user::set_up;
     once       ChangeUser      => ChangedUser,     user::change;
     once       SetBucketOwner  => BucketInfo,      bucket::set_owner;
+    repeatable ExpireSession   => Option<String>,  expired::expire;
+    repeatable ResumeSession   => (),              expired::resume;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -275,7 +277,9 @@ impl Command {
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::Enrol(Enrol { nodes, .. }) => nodes.len(),
             Command::SkipRevocationLists(SkipRevocationLists { nodes }) => nodes.len(),
-            Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
+            Command::EndSession(_) | Command::ExpireSession(_) | Command::ResumeSession(_) => {
+                CLAIMED_FILES_MAX as usize
+            }
             Command::DeleteObjects(DeleteObjects { objects, .. }) => objects.len(),
             Command::CompleteMultipart(CompleteMultipart { parts, .. }) => parts.len(),
             Command::AbortMultipart(_) | Command::RemoveBucket(_) => FREED_PARTS_PER_ENTRY_MAX,
@@ -322,6 +326,8 @@ impl fmt::Display for Command {
             },
             Command::OpenSession(OpenSession { label }) => write!(f, "open a session for {label:?}"),
             Command::EndSession(EndSession { session }) => write!(f, "end session {session}"),
+            Command::ExpireSession(ExpireSession { session }) => write!(f, "let session {session} expire"),
+            Command::ResumeSession(ResumeSession { session }) => write!(f, "resume session {session}"),
             Command::SetClaim(SetClaim { session, inode, number, locks }) => match locks {
                 Some(locks) => {
                     write!(f, "claim inode {inode} with {} locks for session {session} ({number})", locks.len())

@@ -95,7 +95,10 @@ impl Command {
             // The leader reports its own reasons for a drain.
             Command::SetNodeMode(_) => *caller != Caller::Cluster,
             // These write their events themselves, because only the state says whether they change anything.
-            Command::RecordRootKey(_) | Command::AdmitKey(_) | Command::SkipRevocationLists(_) => false,
+            Command::RecordRootKey(_)
+            | Command::AdmitKey(_)
+            | Command::SkipRevocationLists(_)
+            | Command::ResumeSession(_) => false,
             Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => false,
             Command::Initialise(_)
             | Command::Tick(_)
@@ -128,6 +131,7 @@ impl Command {
             | Command::DescribeHost(_)
             | Command::OpenSession(_)
             | Command::EndSession(_)
+            | Command::ExpireSession(_)
             | Command::SetClaim(_)
             | Command::AbortUpload(_)
             | Command::TakeClaims(_)

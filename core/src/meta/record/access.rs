@@ -64,6 +64,8 @@ pub enum Resource {
     DisplacedBytes,
     /// Buckets.
     Buckets,
+    /// The locked ranges and held files of sessions that have expired, and can be resumed.
+    ExpiredLocks,
 }
 
 impl Key for Resource {
@@ -73,9 +75,10 @@ impl Key for Resource {
 
     fn read(key: &mut &[u8]) -> Option<Resource> {
         use Resource::{
-            Buckets, DisplacedBytes, InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes,
+            Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks, Sessions,
+            UnreportedBytes,
         };
-        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes, Buckets]
+        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes, Buckets, ExpiredLocks]
             .get(u32::read(key)? as usize)
             .copied()
     }

@@ -1,9 +1,10 @@
 //! The records of sessions, and of the files that they lock or hold.
 
-use crate::id::SessionId;
+use crate::checksum::Digest;
+use crate::id::{InodeId, SessionId};
 use crate::limit::SESSION_SLOTS;
 use crate::model::Lock;
-use crate::time::FileTime;
+use crate::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -24,6 +25,37 @@ pub struct SessionRecord {
     pub locks: u64,
     /// The number of the last request in each slot.
     pub slots: [u64; SESSION_SLOTS],
+}
+
+/// A session that has expired, and can still be resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiredSession {
+    /// The session as it was.
+    pub record: SessionRecord,
+    /// When it expired.
+    pub since: ClusterTime,
+    /// The files that it had locked. Each has an [`ExpiredLocks`] until another session locks it.
+    pub locked: Vec<InodeId>,
+    /// The files that it only held.
+    pub held: Vec<InodeId>,
+}
+
+/// The locks that an expired session had on a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiredLocks {
+    /// Never empty.
+    pub locks: Vec<Lock>,
+    /// The file when the session expired. Absent if it was not stored.
+    pub file: Option<FileFingerprint>,
+}
+
+/// Differs after each change of a file, and after a move of a directory above it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileFingerprint {
+    /// Its ctime, which rises with each change.
+    pub changed: FileTime,
+    /// The digest of its whole name. Absent if it has none.
+    pub name: Option<Digest>,
 }
 
 /// The sessions that claim a file, with their locks. It is stored only if there are any.

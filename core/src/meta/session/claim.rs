@@ -3,7 +3,7 @@
 //! A claim is *lost* when its user no longer has the rights for it. Others can then lock the file, and it can be freed. The client
 //! does not know that, so its session can neither lock nor change the file until it has released it.
 
-use super::lifetime;
+use super::{expired, lifetime};
 use crate::id::{InodeId, SessionId};
 use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
 use crate::meta::cluster::allotment;
@@ -44,6 +44,9 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
         is_granted = locks.as_ref().map_or(Ok(true), |locks| can_add(&claims, locks))?;
         if is_granted {
             recount(tx, &mut record, before, after)?;
+            if locks.iter().flatten().any(|lock| !held.iter().flatten().any(|held| held.covers(lock))) {
+                expired::handle_lock(tx, inode)?;
+            }
             is_lost.then(|| tx.delete(LOST_CLAIMS, (session, inode)));
             match locks {
                 Some(locks) => {
@@ -65,6 +68,25 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
         }
         None => Ok(ClaimOutcome::Granted(None)),
     }
+}
+
+/// Gives a session that is being resumed one of its claims back.
+pub(super) fn restore(
+    tx: &mut Transaction<'_>,
+    (session, record): (SessionId, &mut SessionRecord),
+    inode: InodeId,
+    locks: Vec<Lock>,
+) -> Result<(), MetadataError> {
+    let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
+    check_room(tx, &claims, count(&locks))?;
+    if !can_add(&claims, &locks)? {
+        return Err(Refusal::SessionEnded.into());
+    }
+    recount(tx, record, 0, count(&locks))?;
+    claims.0.insert(session, locks);
+    tx.put(CLAIMS, inode, &claims);
+    tx.put(CLAIMED_BY, (session, inode), &());
+    Ok(())
 }
 
 /// Returns what a claim counts against the limits. Holding a file counts as one lock.

@@ -1,5 +1,6 @@
 //! Opens and ends sessions. The leader decides when one has expired ([`crate::lease`]).
 
+use super::expired;
 use crate::id::{InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX};
 use crate::meta::cluster::{allotment, query};
@@ -13,26 +14,32 @@ use crate::wire::metadata::{ListSessions, SessionInfo};
 use std::time::Duration;
 
 pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId, MetadataError> {
-    let own = allotment::of_caller(tx, Resource::Sessions)?;
-    // One user must not take the sessions of all others.
-    let kept_free = if tx.request.is_privileged { 0 } else { own };
     if request.label.len() > SESSION_LABEL_BYTES_MAX {
         return Err(Refusal::Malformed.into());
-    } else if tx.counters.sessions + kept_free >= SESSIONS_MAX {
-        return Err(Refusal::TooManyLocks.into());
     }
+    admit(tx)?;
     let (id, user, label) = (tx.counters.next_session, tx.request.user.clone(), request.label.clone());
     tx.counters.next_session.0 += 1;
-    tx.counters.sessions += 1;
-    allotment::add(tx, &user, Resource::Sessions, 1)?;
     let (is_privileged, opened, slots) = (tx.request.is_privileged, tx.request.time, [0; SESSION_SLOTS]);
     tx.put(SESSIONS, id, &SessionRecord { user, is_privileged, label, opened, files: 0, locks: 0, slots });
     Ok(id)
 }
 
-/// Ends a session. Returns its label if it had claims.
+/// Counts another session of the caller, unless there are too many.
+pub(super) fn admit(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    let own = allotment::of_caller(tx, Resource::Sessions)?;
+    // One user must not take the sessions of all others.
+    let kept_free = if tx.request.is_privileged { 0 } else { own };
+    if tx.counters.sessions + kept_free >= SESSIONS_MAX {
+        return Err(Refusal::TooManyLocks.into());
+    }
+    tx.counters.sessions += 1;
+    Ok(allotment::add(tx, &tx.request.user.clone(), Resource::Sessions, 1)?)
+}
+
+/// Ends a session for good. Returns its label if it had claims.
 pub fn end(tx: &mut Transaction<'_>, &EndSession { session }: &EndSession) -> Result<Option<String>, MetadataError> {
-    let Some(record) = tx.get(SESSIONS, session)? else { return Ok(None) };
+    let Some(record) = tx.get(SESSIONS, session)? else { return expired::forget(tx, session).map(|()| None) };
     if record.user != tx.request.user && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
@@ -42,6 +49,7 @@ pub fn end(tx: &mut Transaction<'_>, &EndSession { session }: &EndSession) -> Re
 
 /// Ends all sessions. After a recovery, their locks may have been given to others since.
 pub fn end_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    expired::forget_all(tx)?;
     SESSIONS.range(..).keys(&tx.state, SESSIONS_MAX as usize)?.into_iter().try_for_each(|session| remove(tx, session))
 }
 

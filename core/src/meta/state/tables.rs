@@ -13,6 +13,7 @@ use crate::meta::record::{
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
+use crate::meta::record::{ExpiredLocks, ExpiredSession};
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::HostDescription;
 use crate::model::{
@@ -245,6 +246,10 @@ tables! {
     0x57 ACCOUNT_DIRECTORIES: Table<(String, InodeId), ()> => AccountDirectory;
     /// The longest retention in each bucket whose object lock a user has enabled, in days.
     0x7F LOCK_LIMITS: Table<InodeId, u64> => LockLimit;
+    /// The sessions that have expired with locks, and can be resumed.
+    0x44 EXPIRED_SESSIONS: Table<SessionId, ExpiredSession> => ExpiredSession;
+    /// Their locks, on the files that no other session has locked since.
+    0x45 EXPIRED_LOCKS: Table<(InodeId, SessionId), ExpiredLocks> => ExpiredLocks;
 }
 
 macro_rules! versions {
@@ -273,6 +278,8 @@ versions! {
     EntryTarget: 1;
     Event: 1;
     ExcusedMembers: 1;
+    ExpiredLocks: 1;
+    ExpiredSession: 1;
     FileClaims: 1;
     FormerName: 1;
     HostDescription: 1;

@@ -100,6 +100,9 @@ fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_room() {
         machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap()
     });
     assert_eq!(excess(machine.store("q/d", 1)).used, 270);
+    let quota = machine.access().list_quotas(&ListQuotas { after: None }).unwrap().quotas.remove(0);
+    let named = wasteful_files(&machine.state, &quota).unwrap();
+    assert!(quota.is_wasteful() && named.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]), "{named:?}");
     machine.send(merge_of(&files[0], 0..1)).unwrap();
     machine.store("q/d", 1).unwrap();
 }

@@ -152,3 +152,82 @@ fn bad_requests_are_refused() {
     let root = FileInfo { inode: InodeId::ROOT, ..file };
     assert_eq!(claim(&mut machine, session, &root, Some(&[])), Err(Refusal::NotRegularFile));
 }
+
+fn expire(machine: &mut Machine, session: SessionId) -> Result<Option<String>, Refusal> {
+    let entry = Entry { caller: Caller::Cluster, ..machine.entry(ExpireSession { session }) };
+    machine.execute(entry).map(|outcome| ExpireSession::outcome(outcome).unwrap())
+}
+
+/// Returns a machine on which a session with a shared lock on the file `d/a` has expired.
+fn with_expired_session() -> (Machine, FileInfo, SessionId) {
+    let (mut machine, file) = with_file();
+    machine.link(file.inode, "d/a").unwrap();
+    machine.remove("a");
+    let session = open(&mut machine);
+    claim(&mut machine, session, &file, Some(&[lock(Shared, 0..1)])).unwrap();
+    assert_eq!(expire(&mut machine, session), Ok(Some("host".to_owned())));
+    (machine, file, session)
+}
+
+#[test]
+fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
+    let (mut machine, file, session) = with_expired_session();
+    let other = open(&mut machine);
+    assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::SessionEnded));
+    claim(&mut machine, other, &file, Some(&[])).unwrap();
+    machine.upload("d/b", 1);
+    machine.user = "other";
+    assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::NotPermitted));
+    assert_eq!(machine.apply(EndSession { session }), Err(Refusal::NotPermitted));
+    machine.user = "client";
+    assert!((0..2).all(|_| machine.apply(ResumeSession { session }).is_ok()));
+    assert_eq!(claim(&mut machine, other, &file, Some(&[lock(Exclusive, 0..1)])), Ok(false));
+    assert_eq!(machine.rows_of(EXPIRED_SESSIONS.number()) + machine.rows_of(EXPIRED_LOCKS.number()), 0);
+}
+
+#[test]
+fn sessions_that_share_a_lock_all_return() {
+    let (mut machine, file, first) = with_expired_session();
+    machine.apply(ResumeSession { session: first }).unwrap();
+    let [second, third] = [(); 2].map(|()| open(&mut machine));
+    for session in [second, third] {
+        claim(&mut machine, session, &file, Some(&[lock(Shared, 0..2)])).unwrap();
+    }
+    assert!([first, second].iter().all(|&session| expire(&mut machine, session).is_ok()));
+    // Releasing a part is no new lock.
+    claim(&mut machine, third, &file, Some(&[lock(Shared, 0..1)])).unwrap();
+    assert!([first, second].iter().all(|&session| machine.apply(ResumeSession { session }).is_ok()));
+}
+
+#[test]
+fn an_expired_session_stays_ended_after_any_use_of_its_files() {
+    let uses: [fn(&mut Machine, &FileInfo, SessionId); 7] = [
+        |machine, file, _| {
+            let other = open(machine);
+            claim(machine, other, file, Some(&[lock(Shared, 5..6)])).unwrap();
+            claim(machine, other, file, None).unwrap();
+        },
+        |machine, file, _| drop(machine.send(write(file, 0..10)).unwrap()),
+        |machine, _, _| drop(machine.remove("d/a")),
+        |machine, file, _| {
+            machine.remove("d/a");
+            machine.link(file.inode, "d/a").unwrap();
+        },
+        |machine, _, _| drop(machine.rename(77, "d", "e").unwrap()),
+        |machine, _, session| drop(machine.apply(EndSession { session }).unwrap()),
+        |machine, _, _| _ = recover(machine, 1_800_000_000),
+    ];
+    for (number, use_it) in uses.into_iter().enumerate() {
+        let (mut machine, file, session) = with_expired_session();
+        use_it(&mut machine, &file, session);
+        assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::SessionEnded), "{number}");
+    }
+}
+
+#[test]
+fn an_expired_session_is_kept_for_a_day() {
+    let (mut machine, _, session) = with_expired_session();
+    assert_eq!(abandoned_sessions(&machine.state).unwrap(), []);
+    machine.wait(crate::limit::EXPIRED_SESSION_KEPT_MS + 1);
+    assert_eq!(abandoned_sessions(&machine.state).unwrap(), [session]);
+}

@@ -1,18 +1,25 @@
-//! Answers requests about usage and quotas from the sums. Nothing below a directory is read.
+//! Answers requests about usage and quotas from the sums. Only the search for wasteful files reads below a directory.
 
 use super::{path, replication};
 use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::quota::ApplyingQuota;
 use crate::meta::inode::usage::{self, QuotaUsage};
-use crate::meta::inode::{account, inodes, mark, quota};
-use crate::meta::record::{Amount, Charges, InodeRecord, MarkedDirectories, saturated};
-use crate::meta::state::{ACCOUNTS, QUOTAS, SUBDIRECTORIES};
+use crate::meta::inode::{account, description, inodes, mark, quota};
+use crate::meta::record::{Amount, Charges, EntryTarget, InodeRecord, MarkedDirectories, saturated};
+use crate::meta::state::{ACCOUNTS, ENTRIES, QUOTAS, SUBDIRECTORIES};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::EventPlace;
+use crate::name::NameBytes;
 use crate::wire::metadata::{
     ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage, Usage, UsagePage,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
+
+/// Maximum number of entries that [`wasteful_files`] reads.
+const WASTE_SEARCH_ENTRIES_MAX: usize = 20_000;
+/// Maximum number of files that it returns.
+const WASTEFUL_FILES_MAX: usize = 3;
 
 /// What applies to writes to a file or below a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +103,35 @@ pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateErro
         .get(view, InodeId::ROOT)?
         .map(|quota| describe(view, ApplyingQuota { directory: InodeId::ROOT, quota, user: None }))
         .transpose()
+}
+
+/// Returns the files below a quota that keep the most unused bytes stored, the worst first. It follows the sums, and reads a bounded
+/// number of entries, so it can miss files in very large directories.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<EventPlace>, StateError> {
+    let tops = quota.user.as_ref().map_or(Ok(vec![quota.inode]), |user| account::directories(view, user))?;
+    let mut directories: BinaryHeap<_> = tops.into_iter().map(|top| (i128::MAX, top)).collect();
+    let (mut files, mut left) = (BTreeSet::new(), WASTE_SEARCH_ENTRIES_MAX);
+    while let Some((_, directory)) = directories.pop().filter(|_| left > 0) {
+        let entries =
+            ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
+        for (_, target) in entries.rows(view, left)? {
+            left -= 1;
+            match target {
+                EntryTarget::File(id) => files.extend([(inodes::referred(view, id)?.unused_bytes(), id)]),
+                EntryTarget::Directory(id) => {
+                    directories
+                        .extend(Some((*usage::of_tree(view, id)?.unused_bytes, id)).filter(|(bytes, _)| *bytes > 0));
+                }
+            }
+        }
+    }
+    let worst = files.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).take(WASTEFUL_FILES_MAX);
+    let place =
+        |(_, id)| Ok(EventPlace::new(id, description::name_of(view, id, &inodes::referred(view, id)?)?.as_bytes()));
+    worst.map(place).collect()
 }
 
 /// Returns what applies to writes to a file or below a directory, or `None` if it does not exist.

@@ -217,6 +217,13 @@ impl QuotaInfo {
     pub fn is_nearly_full(&self) -> bool {
         self.percent() >= QUOTA_NEARLY_FULL_PERCENT
     }
+
+    /// Returns true if the unused parts of blobs have used up three quarters of their bound. Files that clients merge stay below half.
+    #[must_use]
+    pub fn is_wasteful(&self) -> bool {
+        let bound = |limit| u128::from(limit) * u128::from(crate::limit::UNUSED_QUOTAS_MAX);
+        self.quota.bytes.is_some_and(|limit| 4 * u128::from(*self.unused_bytes) > 3 * bound(limit))
+    }
 }
 
 impl Space {

@@ -7,15 +7,9 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::UserSettingsReport;
 use dfs_client::report::moment::parse_span;
-use dfs_client::{Client, ClientError, FileName};
+use dfs_client::{Client, FileName};
 use dfs_core::limit::RETENTION_DAYS_MAX;
-use dfs_core::wire::metadata::{
-    ChangeUser, FileOwner, HOMES, LimitChange, ListEntry, Quota, QuotaChange, UserSettings,
-};
-
-/// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
-const BYTES_PER_FILE: u64 = 16 * 1024;
-const FILES_MIN: u64 = 10_000;
+use dfs_core::wire::metadata::{ChangeUser, FileOwner, LimitChange, Quota, QuotaChange, UserSettings};
 
 #[derive(Args, Debug)]
 pub struct SettingArgs {
@@ -50,15 +44,8 @@ impl SettingArgs {
         self.uid.map(|user| FileOwner { user, group: self.gid.unwrap_or(user) })
     }
 
-    /// Returns the change of a quota. A limit of bytes alone would let the user fill the metadata with empty files.
     fn quota_change(&self) -> QuotaChange {
-        let usual = match self.quota {
-            Some(LimitChange::Set(bytes)) => {
-                LimitChange::Set(bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN)))
-            }
-            Some(LimitChange::Keep) | None => LimitChange::Keep,
-        };
-        QuotaChange { bytes: self.quota.unwrap_or_default(), files: self.files.unwrap_or(usual) }
+        QuotaChange::of_user(self.quota.unwrap_or_default(), self.files)
     }
 
     pub fn of_new_user(&self) -> UserSettings {
@@ -76,18 +63,8 @@ impl SettingArgs {
         let owner = self.owner().map(Some).or(drops_owner.then_some(None));
         let mut change =
             ChangeUser { owner, quota: self.quota_change(), lock_days: self.object_lock, ..ChangeUser::default() };
-        if let Some(home) = home {
-            let found = client.tree().find(home.clone()).await?;
-            change.home = Some(found.ok_or_else(|| ClientError::NotFound { target: home.clone().into() })?.inode());
-        } else if change.quota != QuotaChange::default() && client.users().show(name).await?.home.is_none() {
-            // Version 0.1.0 has not recorded the homes of its users.
-            let usual = FileName::new(format!("{HOMES}/{name}")).map_err(ClientError::from)?;
-            change.home = client
-                .tree()
-                .find(usual)
-                .await?
-                .filter(|it| matches!(it, ListEntry::Directory(_)))
-                .map(|it| it.inode());
+        if home.is_some() || change.quota != QuotaChange::default() {
+            change.home = client.find_home(name, home).await?;
         }
         if change != ChangeUser::default() {
             let settings = client.users().change(&ChangeUser { name: name.to_owned(), ..change }).await?;

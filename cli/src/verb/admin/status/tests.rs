@@ -129,6 +129,7 @@ fn every_command_to_copy_is_valid() {
         Problem::AccessSecretLost,
         Problem::SingleCopies,
         Problem::QuotasNearlyFull(1),
+        Problem::WastefulFiles(1, Vec::new()),
         Problem::StorageNodesSlow(vec![node]),
         Problem::UpgradeNotFinalized(Default::default()),
     ];

@@ -10,6 +10,7 @@ pub fn check(state: &Memory) {
     let (mut grants, mut index, mut marked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let (mut authors, mut by_author) = (BTreeMap::new(), BTreeMap::new());
     let (mut counted, mut allotments) = (BTreeMap::new(), BTreeMap::new());
+    let (mut listed, mut expired_locks) = (BTreeSet::new(), BTreeSet::new());
     let mut count = |user, resource, amount| *counted.entry((user, resource)).or_default() += amount;
     let has_grants = |record: &InodeRecord| record.directory().is_some_and(|state| state.marks.has_grants);
     for (key, value) in &state.pairs {
@@ -25,6 +26,11 @@ pub fn check(state: &Memory) {
                 count(session.user.clone(), Resource::Sessions, 1);
                 count(session.user, Resource::Locks, session.locks);
             }
+            StateRecord::ExpiredSession(id, expired) => {
+                count(expired.record.user, Resource::ExpiredLocks, expired.record.locks);
+                listed.extend(expired.locked.into_iter().map(|inode| (inode, id)));
+            }
+            StateRecord::ExpiredLocks(key, _) => expired_locks.extend([key]),
             StateRecord::InodeReservation((user, _), _) => count(user, Resource::InodeReservations, 1),
             StateRecord::Upload(_, it) => count(it.user, Resource::UnreportedBytes, it.charge.unreported_bytes),
             StateRecord::Change(_, change) => count(change.user, Resource::DisplacedBytes, change.unused_bytes),
@@ -40,6 +46,7 @@ pub fn check(state: &Memory) {
     assert_eq!((&grants, authors), (&index, by_author));
     assert_eq!(grants.keys().map(|(_, id)| *id).collect::<BTreeSet<_>>(), marked);
     assert!(grants.values().all(|rights| !rights.is_empty()));
+    assert!(expired_locks.is_subset(&listed));
     counted.retain(|_, amount: &mut u64| *amount > 0);
     assert_eq!(counted, allotments);
 }

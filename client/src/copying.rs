@@ -7,6 +7,7 @@ use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{AttributeChange, DirectoryInfo, FileTarget, ListEntry};
+use dfs_core::wire::metadata::{ExtendedAttributes, ExtendedChange, is_acl};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// What [`Tree::copy_directory`] has copied.
@@ -82,7 +83,8 @@ async fn copy_directory(
             match entry {
                 ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
                 ListEntry::Directory(directory) if directory.is_kept => {
-                    let inode = tree.make_directory(name, directory.attributes).await?.inode;
+                    let DirectoryInfo { inode, extended, .. } = tree.make_directory(name, directory.attributes).await?;
+                    tree.set_extended(FileTarget::Inode(inode), &extended, &directory.extended).await?;
                     filled.extend((directory.entries > 0).then_some(DirectoryInfo { inode, ..directory }));
                     copied.directories += 1;
                 }
@@ -103,5 +105,28 @@ async fn copy_directory(
         if is_last {
             return tree.set_directory_times(&filled).await.map(|()| copied);
         }
+    }
+}
+
+impl Tree {
+    /// Changes the extended attributes of a file or directory from `found` to `wanted`.
+    pub async fn set_extended(
+        &self,
+        target: FileTarget,
+        found: &ExtendedAttributes,
+        wanted: &ExtendedAttributes,
+    ) -> Result<(), ClientError> {
+        let surplus = found.0.keys().filter(|name| !wanted.0.contains_key(*name)).map(|name| (name, None));
+        let differing = wanted.0.iter().filter(|(name, value)| found.0.get(*name) != Some(value));
+        // Removals come first, because the total size has a limit.
+        for (name, value) in surplus.chain(differing.map(|(name, value)| (name, Some(value.clone())))) {
+            let change = ExtendedChange { name: name.clone(), value };
+            match self.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await {
+                // The mode gives nobody more than the list would.
+                Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
+                changed => _ = changed?,
+            }
+        }
+        Ok(())
     }
 }

@@ -74,8 +74,10 @@ impl ClientContext {
             if self.sessions.failures(session) == Some(0) {
                 match self.leader.ask(&ResumeSession { session }, Subject::Cluster).await {
                     Ok(()) if self.sessions.failures(session) == Some(0) => return Ok(()),
+                    // A change has failed meanwhile. If this request fails too, the session expires again.
+                    Ok(()) => drop(self.leader.ask(&EndSession { session }, Subject::Cluster).await),
                     Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                    _ => {}
+                    Err(_) => {}
                 }
             }
             self.sessions.0.lock().remove(&session);

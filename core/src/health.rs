@@ -141,7 +141,7 @@ pub enum Problem {
     DiskFailed(NodeId),
     /// These gateways do not run.
     GatewaysDown(Vec<NodeId>),
-    /// Below this many quotas, edited files keep nearly as many unused bytes stored as they may. With the worst files of one.
+    /// Below this many quotas, edited files keep nearly as many unused bytes stored as they may. With the worst files of the worst one.
     WastefulFiles(u64, Vec<EventPlace>),
 }
 

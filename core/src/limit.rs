@@ -201,6 +201,8 @@ pub const FILE_LOCKS_MAX: usize = 2048;
 pub const UNUSED_QUOTAS_MAX: u64 = 2;
 /// For how long a session that has expired can be resumed, in milliseconds of cluster time.
 pub const EXPIRED_SESSION_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
+/// Maximum number of expired sessions that one log entry forgets.
+pub const FORGOTTEN_SESSIONS_MAX: usize = 16;
 /// Maximum number of locked ranges and held files of one user, in all its sessions. Administrators have no limit.
 pub const USER_LOCKS_MAX: u64 = 256 * 1024;
 /// Number of claims for which the leader checks at once whether their users still have the rights.

@@ -46,7 +46,7 @@ mod upkeep;
 #[cfg(test)]
 mod tests;
 
-pub use crate::model::ExpireSession;
+pub use crate::model::{ExpireSession, ForgetSessions};
 pub use access::Access;
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};

@@ -267,6 +267,9 @@ impl TestCluster {
             return self.speed_up(fault);
         }
         let node = fault.node;
+        if node.role == Role::Client {
+            return self.reconnect();
+        }
         let machine = self.machine(node)?;
         match fault.kind {
             kind if kind.stops_node() => self.start(node).await?,
@@ -277,9 +280,7 @@ impl TestCluster {
             }
             FaultKind::Cloned => self.remove_clone(node),
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
-                self.network.reconnect();
-                let mut of_nodes = self.faults.iter().filter(|fault| fault.node.role != Role::Client);
-                of_nodes.try_for_each(|fault| self.disconnect(fault))?;
+                self.reconnect()?;
             }
             FaultKind::SlowLink | FaultKind::BadLink => self.network.set_links_of(machine.address(), None),
             FaultKind::SlowDisk | FaultKind::StallingDisk => machine.set_work_delays(WorkDelays::default()),

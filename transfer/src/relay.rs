@@ -67,7 +67,7 @@ impl<'a> Relay<'a> {
             return to.upload_object(source, request, NewObject { key, condition, digests, properties }).await;
         }
         let copy = to.upload(source, request).await?;
-        set_extended(to.tree(), FileTarget::Inode(copy.inode), &copy.extended, &file.extended).await?;
+        to.tree().set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended).await?;
         Ok(copy)
     }
 
@@ -118,25 +118,4 @@ fn if_visible<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientErro
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// Changes the extended attributes of a file or directory from `found` to `wanted`.
-pub async fn set_extended(
-    tree: &Tree,
-    target: FileTarget,
-    found: &ExtendedAttributes,
-    wanted: &ExtendedAttributes,
-) -> Result<(), ClientError> {
-    let surplus = found.0.keys().filter(|name| !wanted.0.contains_key(*name)).map(|name| (name, None));
-    let differing = wanted.0.iter().filter(|(name, value)| found.0.get(*name) != Some(value));
-    // Removals come first, because the total size has a limit.
-    for (name, value) in surplus.chain(differing.map(|(name, value)| (name, Some(value.clone())))) {
-        let change = ExtendedChange { name: name.clone(), value };
-        match tree.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await {
-            // The mode gives nobody more than the list would.
-            Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
-            changed => _ = changed?,
-        }
-    }
-    Ok(())
 }

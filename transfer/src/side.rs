@@ -5,7 +5,6 @@
 use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::local::directory::{create_directories, open_below};
 use crate::local::special_file::{attributes, set_mode};
-use crate::relay::set_extended;
 use crate::save::SaveOptions;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{blocking, set_modified_at, sync};
@@ -170,7 +169,7 @@ impl Side {
                     ListEntry::Directory(directory) => (directory.inode, directory.extended),
                 };
                 let Some(wanted) = extended else { return Ok(()) };
-                Ok(set_extended(&cluster.tree, FileTarget::Inode(inode), &found, &wanted).await?)
+                Ok(cluster.tree.set_extended(FileTarget::Inode(inode), &found, &wanted).await?)
             }
         }
     }

@@ -10,8 +10,8 @@ use crate::runtime::seat::Seat;
 use dfs_core::format::Behaviour;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
-use dfs_core::limit::LOCK_WAITERS_MAX;
-use dfs_core::meta::{self, Caller, ClaimPass, ExpireSession};
+use dfs_core::limit::{FORGOTTEN_SESSIONS_MAX, LOCK_WAITERS_MAX};
+use dfs_core::meta::{self, Caller, ClaimPass, ExpireSession, ForgetSessions};
 use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Decision, EndSession};
@@ -194,8 +194,10 @@ async fn check_regularly(arguments: SessionArguments) {
 async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, sweeps: bool) -> Result<(), Refusal> {
     let SessionArguments { raft, handle, events, .. } = arguments;
     if sweeps {
-        for session in raft.read_local(|view| meta::abandoned_sessions(view)).await? {
-            raft.write(EndSession { session }).await?;
+        // Others wait for the next sweep, so that this one does not delay the check of leases for long.
+        let abandoned = raft.read_local(|view| meta::abandoned_sessions(view)).await?;
+        for sessions in abandoned.chunks(FORGOTTEN_SESSIONS_MAX).take(64) {
+            raft.write(ForgetSessions { sessions: sessions.to_vec() }).await?;
         }
     }
     if raft.read_local(|view| meta::counters(view)).await?.sessions == 0 {

@@ -104,6 +104,13 @@ pub struct ExpireSession {
     pub session: SessionId,
 }
 
+/// Forgets those of these sessions that have expired, so that they cannot be resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgetSessions {
+    /// At most [`FORGOTTEN_SESSIONS_MAX`](crate::limit::FORGOTTEN_SESSIONS_MAX).
+    pub sessions: Vec<SessionId>,
+}
+
 /// Brings an expired session back with all its locks, if none of its locked files was locked, changed, unlinked or moved since.
 /// Does nothing if the session has not ended. Only its user can do this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -75,7 +75,8 @@ impl FileSystem {
     ) -> Result<u32, Errno> {
         let (source, file) = (self.volume.files.get(source)?, self.volume.files.get(target)?);
         let session = self.session_through(target, &file)?;
-        self.volume.copy_range(&source, span, &file, offset, session).await.inspect(|_| self.end_operation())
+        let copied = self.volume.copy_range(&source, span, &file, offset, session).await;
+        copied.inspect(|_| self.end_operation()).inspect_err(|error| self.handle_failure(target, &file, *error))
     }
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).

@@ -209,6 +209,9 @@ impl Volume {
             self.settle(&claimed).await
         };
         let released = released.await;
+        if released == Err(Errno::IO) {
+            self.record_failure(session);
+        }
         if self.claims.session_id() != session && self.files.get(locker.handle).is_ok() {
             table.lock().record_loss(claimed.id, locker);
         }

@@ -6,7 +6,7 @@ use crate::verdict::AnyError;
 use crate::work_gate::WorkGate;
 use dfs_client::FileName;
 use dfs_core::id::{NodeName, SessionId};
-use dfs_core::wire::metadata::{ClaimOutcome, Lock, LockKind, LockMode, SetClaim};
+use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, LockKind, LockMode, SetClaim};
 use dfs_mount::Errno;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -126,7 +126,7 @@ impl<'s> Stage<'s> {
 
     /// Returns the ids of all sessions.
     pub async fn sessions(&self) -> Vec<SessionId> {
-        let listed = async { Ok(self.user.user.client().sessions().list().await?.iter().map(|it| it.id).collect()) };
+        let listed = async { Ok(self.observer().sessions().list().await?.iter().map(|it| it.id).collect()) };
         self.step("list the sessions", listed).await
     }
 
@@ -135,6 +135,21 @@ impl<'s> Stage<'s> {
         let found = self.sessions().await;
         let checked = async { require(found.len() == count, || format!("{found:?}")) };
         self.step(format_args!("there are {count} sessions"), checked).await;
+    }
+
+    /// Requires that a test for a lock on all of a file, as by `F_GETLK`, finds none.
+    pub async fn expect_free(&self, name: &str) {
+        let tested = async {
+            let inode = self.observer().tree().stat(FileName::new(name)?).await?.inode;
+            let lock = Lock { kind: LockKind::Record, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process: 1 };
+            let found = self
+                .observer()
+                .sessions()
+                .find_conflict(&FindConflict { session: None, inode, lock, waits: false })
+                .await?;
+            require(found.is_none(), || format!("{found:?}"))
+        };
+        self.step(format_args!("{name} has no lock"), tested).await;
     }
 
     /// Ends all sessions, as an operator can.
@@ -146,7 +161,7 @@ impl<'s> Stage<'s> {
     pub async fn end_these_sessions(&self, sessions: Vec<SessionId>) {
         let ended = async {
             for session in &sessions {
-                self.user.user.client().sessions().end(*session).await?;
+                self.observer().sessions().end(*session).await?;
             }
             Ok(())
         };

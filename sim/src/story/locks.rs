@@ -18,7 +18,7 @@ pub(super) fn all() -> Vec<Story> {
         story("locks-return", 1, 3, locks_return)
             .shows("A program keeps its locks and its bytes across a cut network, if nobody else has used its files."),
         story("locks-stay-lost", 1, 3, locks_stay_lost).shows(
-            "Expired locks do not return after another lock, a change, a move, a failed call or an operator's word.",
+            "Expired locks do not return after another lock or a test for one, a change, a move, a failed call or an operator's word.",
         ),
         story("lock-lost-unnoticed", 1, 3, lost_unnoticed)
             .shows("A program has lost its lock also if it locks again or unlocks before its mount knows that."),
@@ -129,7 +129,7 @@ async fn locks_return(stage: &Stage<'_>) {
 
 async fn locks_stay_lost(stage: &Stage<'_>) {
     let [mut a, mut b] = open_twice(stage).await;
-    for cause in 0..5 {
+    for cause in 0..7 {
         stage.lock(&a, 1, RECORD).await;
         stage.execute(&mut a, [Write(1, 0, "mine".into()), Sync(1)]).await;
         let sessions = stage.sessions().await;
@@ -144,6 +144,8 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
                     .await
             }
             3 => stage.end_these_sessions(sessions).await,
+            4 => stage.expect_free("shared/file").await,
+            5 => stage.fail_to_lock(&a, 1, &RECORD.unlock(), Errno::IO).await,
             _ => stage.expect_error(&mut a, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await,
         }
         stage.recover(User(1)).await;

@@ -6,9 +6,15 @@ use crate::verdict::Verdict;
 use std::net::IpAddr;
 
 impl TestCluster {
+    /// Restores all network links, except those that the present faults affect.
+    pub(super) fn reconnect(&self) -> Verdict {
+        self.network.reconnect();
+        self.faults.iter().try_for_each(|fault| self.disconnect(fault))
+    }
+
     /// Cuts the network links that a network fault affects. Does nothing for other faults.
     pub(super) fn disconnect(&self, fault: &Fault) -> Verdict {
-        let address = self.machine(fault.node)?.address();
+        let address = self.address_and_process(fault.node)?.0;
         let others = |of_its_role: bool| -> Vec<IpAddr> {
             let members = self.cluster.members().filter(|member| {
                 member.name() != fault.node && (!of_its_role || member.name().role == fault.node.role)

@@ -74,7 +74,7 @@ impl TestCluster {
         }
     }
 
-    fn address_and_process(&self, node: NodeName) -> Result<(IpAddr, Option<&Process>), AnyError> {
+    pub(super) fn address_and_process(&self, node: NodeName) -> Result<(IpAddr, Option<&Process>), AnyError> {
         if node.role != Role::Client {
             return self.machine(node).map(|machine| (machine.address(), machine.process()));
         }

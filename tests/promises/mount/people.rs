@@ -75,3 +75,12 @@ fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
         mkdir inner/unrelated; fails 'Input/output' bash -c 'echo lost >&3'; is 1 grep -c 'PID namespace' inner.log"#,
     );
 }
+
+#[test]
+fn a_copy_of_a_tree_has_the_lists_and_the_attributes_of_its_directories() {
+    needs!("setfacl", "getfacl");
+    Mounted::shared().run(
+        r#"mkdir -p src/d; echo x > src/d/f; setfacl -m u:77:rwx,d:u:77:r-x src src/d; $DFS cp -r $PREFIX/src $PREFIX/copy
+        is "$(cd src; getfacl -nR .)" eval 'cd copy; getfacl -nR .'"#,
+    );
+}

@@ -11,7 +11,7 @@ use dfs_core::placement;
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::SpreadSummary;
-use dfs_core::wire::metadata::{Health, MetadataNodeInfo, StorageLoad};
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, QuotaInfo, StorageLoad};
 use dfs_engine::raft::StateView;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
@@ -131,17 +131,17 @@ impl NamespaceServer {
         if let Some((_, problems)) = kept {
             return problems;
         }
-        let (mut full, mut wasteful, mut first) = (0, 0, None);
+        let (mut full, mut wasteful, mut worst) = (0, 0, None::<QuotaInfo>);
         let count = self.for_each_quota(|quota| {
             full += u64::from(quota.is_nearly_full());
             if quota.is_wasteful() {
                 wasteful += 1;
-                first.get_or_insert(quota);
+                worst = worst.take().filter(|worst| *worst.unused_bytes >= *quota.unused_bytes).or(Some(quota));
             }
         });
         let _ = timeout(QUOTA_COUNT_WITHIN, count).await;
         let mut problems = Vec::from_iter((full > 0).then_some(Problem::QuotasNearlyFull(full)));
-        if let Some(quota) = first {
+        if let Some(quota) = worst {
             let files =
                 timeout(QUOTA_COUNT_WITHIN, self.raft.read_local(move |view| meta::wasteful_files(view, &quota)));
             problems.push(Problem::WastefulFiles(wasteful, files.await.ok().and_then(Result::ok).unwrap_or_default()));

@@ -33,7 +33,12 @@ impl NamespaceServer {
         let deadline = Instant::now() + Duration::from_millis(LOCK_WAIT_MS);
         loop {
             let request = request.clone();
-            let conflict = self.look_up(client, move |access| access.find_conflict(&request)).await?;
+            let (conflict, expired) = self.look_up(client, move |access| access.test_lock(&request)).await?;
+            if !expired.sessions.is_empty() {
+                // One of them may be resumed first. The next round then finds its lock.
+                self.raft.write(expired).await?;
+                continue;
+            }
             let Some(waiter) = waiter.as_mut().filter(|_| conflict.is_some() && Instant::now() < deadline) else {
                 return Ok(conflict);
             };

@@ -8,7 +8,7 @@ use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::state::{CLAIMS, SESSIONS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
-use crate::model::{FileTarget, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim};
+use crate::model::{FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -68,6 +68,17 @@ impl Access<'_> {
     pub fn find_conflict(&self, request: &FindConflict) -> Result<Option<Lock>, MetadataError> {
         self.require_open(request.inode, Rights::NONE)?;
         Ok(claim::find_conflict(self.view, request)?)
+    }
+
+    /// Like [`Access::find_conflict`]. Without a conflict, also returns the expired sessions to forget before the reply.
+    ///
+    /// # Errors
+    /// The caller may neither read nor write the file.
+    pub fn test_lock(&self, request: &FindConflict) -> Result<(Option<Lock>, ForgetSessions), MetadataError> {
+        Ok(match self.find_conflict(request)? {
+            None => (None, expired::in_conflict(self.view, request)?),
+            conflict => (conflict, ForgetSessions { sessions: Vec::new() }),
+        })
     }
 
     /// Returns those of the files that have no name, and on which the caller has a right.

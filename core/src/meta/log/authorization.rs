@@ -29,6 +29,7 @@ impl Command {
             | Command::RecordEvents(_)
             | Command::CheckedRevokeKey(_)
             | Command::RecordRevocations(_)
+            | Command::ForgetSessions(_)
             | Command::TakeClaims(_)
             | Command::ExpireSession(_)
             | Command::ExpireObjects(_)

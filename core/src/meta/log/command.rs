@@ -61,7 +61,9 @@ use crate::model::{
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
 };
-use crate::model::{ChangeUser, ChangedUser, DescribeHost, ExpireSession, ResumeSession, SetBucketOwner, SetUpUser};
+use crate::model::{
+    ChangeUser, ChangedUser, DescribeHost, ExpireSession, ForgetSessions, ResumeSession, SetBucketOwner, SetUpUser,
+};
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
@@ -224,6 +226,7 @@ commands! {
     once       ChangeUser      => ChangedUser,     user::change;
     once       SetBucketOwner  => BucketInfo,      bucket::set_owner;
     repeatable ExpireSession   => Option<String>,  expired::expire;
+    repeatable ForgetSessions  => (),              expired::forget_listed;
     repeatable ResumeSession   => (),              expired::resume;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
@@ -275,6 +278,7 @@ impl Command {
             Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
+            Command::ForgetSessions(_) => CLAIMED_FILES_MAX as usize,
             Command::Enrol(Enrol { nodes, .. }) => nodes.len(),
             Command::SkipRevocationLists(SkipRevocationLists { nodes }) => nodes.len(),
             Command::EndSession(_) | Command::ExpireSession(_) | Command::ResumeSession(_) => {
@@ -327,6 +331,7 @@ impl fmt::Display for Command {
             Command::OpenSession(OpenSession { label }) => write!(f, "open a session for {label:?}"),
             Command::EndSession(EndSession { session }) => write!(f, "end session {session}"),
             Command::ExpireSession(ExpireSession { session }) => write!(f, "let session {session} expire"),
+            Command::ForgetSessions(ForgetSessions { sessions }) => write!(f, "forget {} sessions", sessions.len()),
             Command::ResumeSession(ResumeSession { session }) => write!(f, "resume session {session}"),
             Command::SetClaim(SetClaim { session, inode, number, locks }) => match locks {
                 Some(locks) => {

@@ -134,6 +134,7 @@ impl Command {
             | Command::ExpireSession(_)
             | Command::SetClaim(_)
             | Command::AbortUpload(_)
+            | Command::ForgetSessions(_)
             | Command::TakeClaims(_)
             | Command::PutDirectory(_)
             | Command::DeleteObjects(_)

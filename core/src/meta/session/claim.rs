@@ -44,7 +44,11 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
         is_granted = locks.as_ref().map_or(Ok(true), |locks| can_add(&claims, locks))?;
         if is_granted {
             recount(tx, &mut record, before, after)?;
-            if locks.iter().flatten().any(|lock| !held.iter().flatten().any(|held| held.covers(lock))) {
+            if locks
+                .iter()
+                .flatten()
+                .any(|lock| !held.iter().flatten().any(|held| held.covers(lock) && held.process == lock.process))
+            {
                 expired::handle_lock(tx, inode)?;
             }
             is_lost.then(|| tx.delete(LOST_CLAIMS, (session, inode)));

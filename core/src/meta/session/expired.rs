@@ -5,14 +5,17 @@
 use super::{claim, lifetime};
 use crate::checksum::Digest;
 use crate::id::{InodeId, SessionId};
-use crate::limit::{CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, SESSIONS_MAX, USER_LOCKS_MAX};
+use crate::limit::{
+    CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX, FORGOTTEN_SESSIONS_MAX, USER_LOCKS_MAX,
+};
 use crate::meta::cluster::{allotment, event, query};
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{ExpiredLocks, ExpiredSession, FileFingerprint, Resource, SessionRecord};
 use crate::meta::state::{ALLOTMENTS, CLAIMED_BY, CLAIMS, EXPIRED_LOCKS, EXPIRED_SESSIONS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{Decision, EndSession, ExpireSession, Lock, ResumeSession};
+use crate::model::{Decision, EndSession, ExpireSession, ForgetSessions, Lock, ResumeSession};
 use crate::refusal::Refusal;
+use crate::wire::metadata::FindConflict;
 
 /// Ends a session, and remembers its locks. Returns its label if it had claims.
 pub fn expire(
@@ -86,8 +89,9 @@ pub fn locks_of(
 /// Records that a session has taken a new lock on a file. No expired session that had locks there can return then, even without a
 /// conflict: QEMU, for one, excludes others with shared locks that it tests for.
 pub fn handle_lock(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), StateError> {
+    // All these sessions had their locks at the same time.
     let rows = EXPIRED_LOCKS.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
-    rows.keys(&tx.state, SESSIONS_MAX as usize)?.into_iter().for_each(|key| tx.delete(EXPIRED_LOCKS, key));
+    rows.keys(&tx.state, FILE_LOCKS_MAX)?.into_iter().for_each(|key| tx.delete(EXPIRED_LOCKS, key));
     Ok(())
 }
 
@@ -98,6 +102,25 @@ pub fn forget(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), Metada
         return Err(Refusal::NotPermitted.into());
     }
     remove(tx, session, &record, locked)
+}
+
+/// Forgets the listed sessions, unless they have been resumed.
+pub fn forget_listed(tx: &mut Transaction<'_>, command: &ForgetSessions) -> Result<(), MetadataError> {
+    command.sessions.iter().try_for_each(|session| forget(tx, *session))
+}
+
+/// Returns some of the expired sessions whose locks would prevent the requested one. They must not return once the client has
+/// been told that nothing does.
+pub fn in_conflict(view: &dyn StateReader, request: &FindConflict) -> Result<ForgetSessions, StateError> {
+    let mut rows = EXPIRED_LOCKS.range((request.inode, SessionId(0))..=(request.inode, SessionId(u64::MAX))).scan();
+    let mut sessions = Vec::new();
+    while sessions.len() < FORGOTTEN_SESSIONS_MAX
+        && let Some(((_, session), ExpiredLocks { locks, .. })) = rows.next(view)?
+    {
+        let conflicts = Some(session) != request.session && locks.iter().any(|lock| lock.conflicts_with(&request.lock));
+        sessions.extend(conflicts.then_some(session));
+    }
+    Ok(ForgetSessions { sessions })
 }
 
 /// Forgets all expired sessions.
@@ -119,7 +142,7 @@ fn remove(
     Ok(allotment::add(tx, &record.user, Resource::ExpiredLocks, -record.locks.cast_signed())?)
 }
 
-/// Returns the sessions that expired more than [`EXPIRED_SESSION_KEPT_MS`] ago. The leader ends them for good.
+/// Returns the sessions that expired more than [`EXPIRED_SESSION_KEPT_MS`] ago. The leader forgets them.
 ///
 /// # Errors
 /// Fails if the state cannot be read.

@@ -185,6 +185,13 @@ groups:
         annotations:
           problems: quotas_nearly_full
           summary: "{{ $value }} quotas are at least 90 % full; see dfs-cli quota"
+      - alert: DfsSnapshotsLate
+        expr: max(dfs_problems{kind="snapshots_late"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: snapshots_late
+          summary: "a schedule has missed a snapshot; see dfs-cli snapshot list"
       - alert: DfsWastefulFiles
         expr: max(dfs_problems{kind="wasteful_files"}) > 0
         for: 30m

@@ -9,4 +9,5 @@ pub mod raft_actor;
 pub mod repair_scheduler;
 pub mod revocation_follower;
 pub mod session_watcher;
+pub mod snapshot_scheduler;
 mod token_issuer;

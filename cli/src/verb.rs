@@ -18,8 +18,8 @@ use admin::{dashboard, df, events, fsck, give_up, locks, meta, nodes, rebalance,
 use clap::Subcommand;
 use dfs_client::failure::Failure;
 use file::{
-    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
-    sync, umount, undelete, upload, verify,
+    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication,
+    snapshot, stat, sync, umount, undelete, upload, verify,
 };
 use lab::{bench, chaos, demo};
 use machine::{disks, doctor, init, invite, join, leave, serve, set_address};
@@ -56,6 +56,8 @@ pub enum Verb {
     Delete(delete::DeleteArgs),
     /// Restore deleted and replaced files
     Undelete(undelete::UndeleteArgs),
+    /// Take, schedule, compare and restore snapshots of directories
+    Snapshot(snapshot::SnapshotArgs),
     /// Free the space of deleted files now, for good
     Purge(purge::PurgeArgs),
     /// Show or change the number of copies of files
@@ -175,6 +177,7 @@ impl Verb {
             Verb::Move(arguments) => arguments.run(),
             Verb::Delete(arguments) => arguments.run(),
             Verb::Undelete(arguments) => arguments.run(),
+            Verb::Snapshot(arguments) => arguments.run(),
             Verb::Purge(arguments) => arguments.run(),
             Verb::Replication(arguments) => arguments.run(),
             Verb::Du(arguments) => arguments.run(),

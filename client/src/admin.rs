@@ -2,6 +2,7 @@
 
 mod credential;
 mod keeper;
+mod metadata_check;
 mod node_choice;
 mod node_report;
 mod precaution;
@@ -12,6 +13,7 @@ mod upgrade;
 pub use credential::PreparedDescent;
 use dfs_core::wire::metadata::GatewayInfo;
 pub use keeper::LostKeeper;
+pub use metadata_check::MetadataCheck;
 pub use node_choice::{InvalidNodeChoice, NodeChoice};
 pub use node_report::{Leaderless, NodeReport};
 pub use retirement::DrainProgress;

@@ -14,6 +14,7 @@ use crate::joining::Joining;
 use crate::object::Objects;
 use crate::session::Sessions;
 use crate::settings::ClientSettings;
+use crate::snapshot::Snapshots;
 use crate::source::{FileSource, ReaderSource, Source};
 use crate::sparse::{LocalCopy, SparseLayout};
 use crate::tree::Tree;
@@ -154,6 +155,12 @@ impl Client {
     #[must_use]
     pub fn sessions(&self) -> Sessions<'_> {
         Sessions(&self.context)
+    }
+
+    /// Returns the operations on the snapshots of a directory. `None` is the root of the tree.
+    #[must_use]
+    pub fn snapshots(&self, directory: Option<FileName>) -> Snapshots {
+        Snapshots { tree: self.tree().clone(), directory }
     }
 
     /// Returns the operations on users and groups.

@@ -14,6 +14,7 @@ use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::SnapshotRefusal;
 use dfs_core::wire::metadata::{BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
@@ -252,6 +253,11 @@ impl ClientError {
             ) => ErrorKind::Denied,
             ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
                 ErrorKind::Quota
+            }
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot)) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NameTaken)) => ErrorKind::AlreadyExists,
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn)) => {
+                ErrorKind::Denied
             }
             ClientError::Refused(Refusal::DisksFull { .. }) => ErrorKind::Storage,
             ClientError::Refused(Refusal::Join(JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation)) => {

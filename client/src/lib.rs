@@ -63,8 +63,10 @@ pub mod report;
 mod restoring;
 #[doc(hidden)]
 pub mod sample;
+pub mod secret_file;
 mod session;
 mod settings;
+mod snapshot;
 mod source;
 mod sparse;
 mod tree;
@@ -79,8 +81,8 @@ mod writer;
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
 pub use admin::{
-    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostKeeper, MemberDescriptions, NodeChoice,
-    NodeReport, PreparedDescent, UpgradeStatus,
+    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostKeeper, MemberDescriptions, MetadataCheck,
+    NodeChoice, NodeReport, PreparedDescent, UpgradeStatus,
 };
 pub use bucket::Buckets;
 pub use client::Client;
@@ -98,6 +100,7 @@ pub use removal::Removal;
 pub use restoring::{EarlierOperation, Restoration, RestoreScope};
 pub use session::{Session, Sessions};
 pub use settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
+pub use snapshot::{Rollback, RollbackRequest, Snapshots};
 pub use source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
 pub use sparse::{LocalCopy, SparseLayout};
 pub use tree::Tree;

@@ -3,6 +3,8 @@
 //! A request has many names, each with the inode that it had in the listing. So a file that was replaced or moved after it
 //! was listed is kept, and so are hard links outside of the prefix.
 
+mod summary;
+
 use crate::error::{ClientError, ErrorKind};
 use crate::tree::Tree;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_DIRECTORIES_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
@@ -33,6 +35,18 @@ pub struct Removal {
 }
 
 impl Tree {
+    /// Counts what [`Tree::delete_all`] would delete with each of the prefixes.
+    pub async fn count_all(&self, prefixes: &[NameBytes]) -> Result<Removal, ClientError> {
+        let mut found = Removal::default();
+        for prefix in prefixes {
+            let mut listing = self.list(prefix);
+            while let Some(entry) = listing.next_entry().await? {
+                found.add(&entry);
+            }
+        }
+        Ok(found)
+    }
+
     /// Deletes all files and directories whose names begin with `prefix`, as one operation. Files that are replaced or
     /// moved during the deletion are kept. `on_failure` is called for each entry that could not be
     /// deleted.

@@ -4,6 +4,7 @@
 //! such as the journal of a database, which would roll a transaction back.
 
 mod summary;
+mod trash;
 
 use crate::bucket::Buckets;
 use crate::error::{ClientError, ErrorKind};
@@ -17,7 +18,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketName, BucketRefusal, KeyItem, KeySelection, ObjectKey, OpenObject, PartRange, Versioning,
 };
-use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileInfo, ListDeleted, ListEntry, RemovalReason};
+use dfs_core::wire::metadata::{
+    DeletedFile, DirectoryInfo, FileInfo, FileTarget, ListDeleted, ListEntry, RemovalReason,
+};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -89,6 +92,18 @@ impl Tree {
             self.restore_parents(name.as_bytes()).await?;
         }
         self.bring_back(&file, reason, to, replace).await
+    }
+
+    /// Gives an inode the name `to`, or copies a revision there. `replace` is [`Replace::Never`] or [`Replace::Any`].
+    pub async fn restore_id(&self, id: FileTarget, to: FileName, replace: Replace) -> Result<ListEntry, ClientError> {
+        if let FileTarget::Inode(inode) = id {
+            match self.link(inode, to.clone(), replace == Replace::Any).await {
+                // A bucket with versioning takes only new versions.
+                Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {}
+                linked => return linked,
+            }
+        }
+        self.copy(id, to, replace).await.map(ListEntry::File)
     }
 
     /// Gives a name to a file of the trash or to an older version.

@@ -240,7 +240,7 @@ impl Tree {
         let writer = FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
         let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
         match writer.write(&mut copy).await {
-            Err(ClientError::Refused(Refusal::CrossesMark)) => copy.transfer_bytes().await?,
+            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => copy.transfer_bytes().await?,
             copied => return Ok(copied?.file),
         }
         Ok(Box::pin(writer.write(&mut copy)).await?.file)

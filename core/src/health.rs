@@ -143,6 +143,8 @@ pub enum Problem {
     GatewaysDown(Vec<NodeId>),
     /// Below this many quotas, edited files keep nearly as many unused bytes stored as they may. With the worst files of the worst one.
     WastefulFiles(u64, Vec<EventPlace>),
+    /// The schedules of this many directories have missed a snapshot.
+    SnapshotsLate(u64),
 }
 
 impl Problem {
@@ -181,6 +183,7 @@ impl Problem {
             Problem::DiskFailed(_) => ProblemKind::DiskFailed,
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
             Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
+            Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -267,6 +270,7 @@ impl Problem {
             | Problem::DrainStuck(_)
             | Problem::RepairIndexIncomplete(_)
             | Problem::RevocationsFull
+            | Problem::SnapshotsLate(_)
             | Problem::SessionsNearlyFull(_)
             | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
             Problem::NoLeader

@@ -227,6 +227,26 @@ decimal_id!(
 impl InodeId {
     /// The id of the root directory.
     pub const ROOT: InodeId = InodeId(1);
+    /// No file or directory of the tree has an id with this bit.
+    const SNAPSHOT_BIT: u64 = 1 << 60;
+
+    /// Returns the id under which clients see this inode in snapshots. No request with that id can reach the inode itself.
+    #[must_use]
+    pub fn in_snapshots(self) -> InodeId {
+        InodeId(self.0 | InodeId::SNAPSHOT_BIT)
+    }
+
+    /// Returns true for a result of [`InodeId::in_snapshots`].
+    #[must_use]
+    pub fn is_in_snapshots(self) -> bool {
+        self.0 / InodeId::SNAPSHOT_BIT == 1
+    }
+
+    /// Undoes [`InodeId::in_snapshots`].
+    #[must_use]
+    pub fn original(self) -> InodeId {
+        if self.is_in_snapshots() { InodeId(self.0 - InodeId::SNAPSHOT_BIT) } else { self }
+    }
 }
 
 impl Epoch {

@@ -199,6 +199,22 @@ pub const CLAIMED_FILES_MAX: u32 = 16 * 1024;
 pub const FILE_LOCKS_MAX: usize = 2048;
 /// The unused parts of the blobs of edited files may have this many times the quota. A merge may exceed that as it does the quota.
 pub const UNUSED_QUOTAS_MAX: u64 = 2;
+/// Maximum number of directories with snapshots. A user can add one while fewer than half of them exist.
+pub const SNAPSHOT_ROOTS_MAX: u64 = 8192;
+/// Maximum number of directories with snapshots above one file. One of these levels stays free for administrators.
+pub const SNAPSHOT_NESTING_MAX: usize = 4;
+/// Maximum number of snapshots of one directory. Half of them stay free for its schedule.
+pub const SNAPSHOTS_MAX: usize = 1024;
+/// Maximum number of snapshots of one directory that one user has taken.
+pub const USER_SNAPSHOTS_MAX: usize = 64;
+/// Maximum number of snapshots that a schedule keeps.
+pub const SCHEDULED_SNAPSHOTS_MAX: u32 = 500;
+/// A user gets no new snapshot while those of the directory keep more than this many times its quota.
+pub const SNAPSHOT_QUOTAS_MAX: u64 = 3;
+/// Maximum length of the name of a snapshot, in bytes.
+pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
+/// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry handles.
+pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 256;
 /// For how long a session that has expired can be resumed, in milliseconds of cluster time.
 pub const EXPIRED_SESSION_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of expired sessions that one log entry forgets.

@@ -6,7 +6,7 @@
 //! chosen storage nodes. `apply` checks these values.
 //!
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `keeper`, `access`, `upkeep`, `log`.
+//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `keeper`, `access`, `upkeep`, `log`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
 //!
@@ -38,6 +38,7 @@ mod object;
 mod record;
 mod replica;
 mod session;
+mod snapshot;
 mod state;
 mod table;
 mod tree;
@@ -87,6 +88,7 @@ pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::surplus::UncountCopies;
 pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
+pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
 pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
 pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};

@@ -455,6 +455,9 @@ pub enum Refusal {
         /// The value of that setting.
         after_ms: u64,
     },
+    /// The request concerns snapshots.
+    #[error(transparent)]
+    Snapshot(#[from] crate::model::SnapshotRefusal),
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -9,6 +9,7 @@ use dfs_client::ClientError;
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::BucketRefusal;
+use dfs_core::wire::metadata::SnapshotRefusal;
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::fmt::Display;
@@ -60,7 +61,8 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::NotFound | Refusal::NotRegularFile => s3_error!(NoSuchKey, "there is no such key"),
         Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
         Refusal::AccessDenied { right, .. } => s3_error!(AccessDenied, "access denied: this needs the right `{right}`"),
-        Refusal::UserDisabled { .. } => s3_error!(AccessDenied, "{refusal}"),
+        Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
+        Refusal::UserDisabled { .. } | Refusal::Snapshot(_) => s3_error!(AccessDenied, "{refusal}"),
         Refusal::NotPermitted | Refusal::NotObserver { .. } => of_bucket(BucketRefusal::Denied),
         Refusal::NameExists | Refusal::NameConflict | Refusal::NotDirectory | Refusal::DirectoryNotEmpty => {
             key_conflict("a key cannot be both an object and the directory of other objects")

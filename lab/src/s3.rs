@@ -5,10 +5,12 @@
 
 mod connection;
 mod endpoint;
+mod link;
 mod signature;
 
 pub use connection::{Connection, Response};
 pub use endpoint::Endpoint;
+pub use link::{object_path, validity};
 pub use signature::{Request, presign};
 
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessSecret};

@@ -3,7 +3,7 @@
 use dfs_client::{ClientError, ErrorKind, FileName};
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::BucketRefusal;
+use dfs_core::wire::metadata::{BucketRefusal, SnapshotRefusal};
 use rustix::io::Errno;
 use std::io;
 
@@ -91,6 +91,8 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly)) => Errno::ROFS,
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => Errno::BUSY,
         ClientError::Refused(Refusal::TooManyLocks) => Errno::NOLCK,
         ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => Errno::PERM,
         ClientError::Refused(Refusal::Bucket(BucketRefusal::IsBucket)) => Errno::BUSY,

@@ -114,7 +114,7 @@ impl Volume {
             (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
         let FoundEntry { entry, rights, is_sealed } = client.tree().find_with_rights(target.clone()).await?;
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
-        let mut root = match (entry, &settings.prefix) {
+        let mut root = match (entry.filter(|entry| !entry.inode().is_in_snapshots()), &settings.prefix) {
             // Otherwise the mounted directory would disappear with its last file.
             (Some(ListEntry::Directory(found)), _) if !found.is_kept && can_change => {
                 let kept =

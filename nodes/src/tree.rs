@@ -8,6 +8,7 @@ use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
+use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotScheduler};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
 use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
@@ -46,8 +47,9 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 5. `NamespaceActor`: manages files, and asks the `NodeWatcher` which storage nodes to use;
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
 /// 7. `LifecycleActor`: lets objects in buckets expire; no other actor needs it;
-/// 8. `RenewalActor`, if the cluster signs certificates;
-/// 9. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
+/// 8. `SnapshotScheduler`: takes and deletes scheduled snapshots; no other actor needs it;
+/// 9. `RenewalActor`, if the cluster signs certificates;
+/// 10. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
@@ -62,6 +64,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
         SessionArguments { scope: scope.clone(), raft: raft.clone(), handle, events: events.clone() };
     let lifecycle_arguments =
         LifecycleArguments { scope: scope.clone(), raft: raft.clone(), wall_clock: parts.world.wall_clock.clone() };
+    let schedule_arguments =
+        ScheduleArguments { scope: scope.clone(), raft: raft.clone(), wall_clock: parts.world.wall_clock.clone() };
     let watcher_arguments = WatcherArguments {
         scope,
         handle: namespace.watcher.clone(),
@@ -87,6 +91,7 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
         Child::new("NamespaceActor", &namespace_seat, move || (NamespaceActor, namespace.clone())),
         listener(parts, routes),
         Child::new("LifecycleActor", &Seat::new(), move || (LifecycleActor, lifecycle_arguments.clone())),
+        Child::new("SnapshotScheduler", &Seat::new(), move || (SnapshotScheduler, schedule_arguments.clone())),
     ]
 }
 

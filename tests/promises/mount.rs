@@ -30,6 +30,7 @@ mod renames;
 mod rights;
 mod semantics;
 mod sharing;
+mod snapshots;
 mod write_back;
 
 use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, signal, this_build, wait_until};

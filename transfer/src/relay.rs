@@ -5,12 +5,11 @@
 
 use crate::contents::{StoredFile, StoredSource, read_error};
 use dfs_client::failure::{Failure, of_upload};
-use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, Tree, UploadRequest};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, UploadRequest};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::is_acl;
 use dfs_core::wire::metadata::{
-    AttributeChange, BucketName, BucketRefusal, Digests, EtagPattern, ExtendedAttributes, ExtendedChange, FileTarget,
-    FileType, NewObject, ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
+    BucketName, BucketRefusal, Digests, EtagPattern, FileTarget, FileType, NewObject, ObjectCondition, ObjectKey,
+    ObjectProperties, OpenObject, PartRange, describes_bytes,
 };
 use tokio::sync::Mutex;
 

@@ -14,6 +14,7 @@ pub mod r#move;
 pub mod purge;
 pub mod quota;
 pub mod replication;
+pub mod snapshot;
 pub mod stat;
 pub mod sync;
 pub mod umount;

@@ -5,7 +5,10 @@ use clap::Command;
 /// The groups with their commands, in the order in which they are shown.
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Transfer files", &["upload", "download", "sync", "copy", "cat", "append", "mount", "umount"]),
-    ("Manage files", &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "purge", "replication"]),
+    (
+        "Manage files",
+        &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "snapshot", "purge", "replication"],
+    ),
     ("Manage space", &["du", "quota", "abort"]),
     ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),

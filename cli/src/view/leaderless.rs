@@ -3,7 +3,6 @@
 //! Deliberately absent: files and storage nodes. Only a leader knows their state.
 
 use crate::view::table::{Table, labelled};
-use dfs_client::diagnosis::Problem;
 use dfs_client::failure::Failure;
 use dfs_client::report::words;
 use dfs_client::{Client, ClientError, Leaderless};
@@ -23,16 +22,7 @@ pub async fn explain(
     let Some(leaderless) = client.admin().leaderless().await else { return failure };
     // The command fails in any case, so a print error is ignored.
     let _ = show(&leaderless);
-    failure.hint(hint(&leaderless))
-}
-
-/// Returns the diagnosis on one line, as the advice of an error.
-pub fn hint(leaderless: &Leaderless) -> String {
-    let line = |problem: &Problem| {
-        let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
-        format!("{}: {}{command}", problem.message, problem.advice)
-    };
-    leaderless.diagnosis().reason().map(line).unwrap_or_default()
+    failure.hint(leaderless.hint())
 }
 
 /// Formats the figures of `dfs-cli status` for a cluster without a leader.
@@ -109,9 +99,9 @@ mod tests {
 
     #[test]
     fn the_advice_is_to_start_nodes_only_where_too_few_respond() {
-        let hint = super::hint(&leaderless(1));
+        let hint = leaderless(1).hint();
         assert_eq!(hint, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
-        assert!(super::hint(&leaderless(2)).ends_with("try again"));
+        assert!(leaderless(2).hint().ends_with("try again"));
     }
 
     #[test]
@@ -120,15 +110,15 @@ mod tests {
         for member in &mut wiped.members[1..] {
             member.description.as_mut().unwrap().votes = Some(false);
         }
-        assert!(super::hint(&wiped).starts_with("2 of 3 metadata nodes have lost their metadata"));
+        assert!(wiped.hint().starts_with("2 of 3 metadata nodes have lost their metadata"));
         assert!(super::screen(&wiped).contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n"));
         // A node without a log knows no members.
         let mut unknown = Leaderless { members: Vec::new(), ..leaderless(3) };
         unknown.leadership.members.clear();
-        assert!(!super::hint(&unknown).contains("recover"), "{}", super::hint(&unknown));
+        assert!(!unknown.hint().contains("recover"), "{}", unknown.hint());
         // The third node may still have everything.
         wiped.members[0] = no_report("metadata-1");
         wiped.members[1] = report("metadata-2");
-        assert!(super::hint(&wiped).ends_with("start the others"), "{}", super::hint(&wiped));
+        assert!(wiped.hint().ends_with("start the others"), "{}", wiped.hint());
     }
 }

@@ -39,6 +39,16 @@ pub struct Leaderless {
 }
 
 impl Leaderless {
+    /// Returns the diagnosis on one line, as the advice of an error.
+    #[must_use]
+    pub fn hint(&self) -> String {
+        let line = |problem: &crate::diagnosis::Problem| {
+            let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
+            format!("{}: {}{command}", problem.message, problem.advice)
+        };
+        self.diagnosis().reason().map(line).unwrap_or_default()
+    }
+
     /// Returns what the members that respond say about themselves.
     pub fn descriptions(&self) -> Vec<&NodeDescription> {
         self.members.iter().filter_map(|member| member.description.as_ref().ok()).collect()

@@ -12,6 +12,26 @@ use dfs_core::wire::metadata::{FileAtRisk, Health, NodeMode, StorageNodeInfo};
 use std::collections::BTreeSet;
 
 impl Admin {
+    /// Returns the storage nodes on a host, in a zone, or both.
+    ///
+    /// # Errors
+    /// There is none.
+    pub async fn storage_nodes_at(
+        &self,
+        host: Option<&str>,
+        zone: Option<&str>,
+    ) -> Result<Vec<StorageNodeInfo>, Failure> {
+        let fits = |wanted: Option<&str>, name: &String| wanted.is_none_or(|wanted| wanted == name);
+        let mut nodes = self.nodes().await?.storage;
+        nodes.retain(|info| fits(host, &info.location.host) && fits(zone, &info.location.zone));
+        if nodes.is_empty() {
+            let kind = if host.is_some() { "on this host" } else { "in this zone" };
+            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no storage node {kind}"))
+                .hint("`dfs-cli nodes` shows their locations"));
+        }
+        Ok(nodes)
+    }
+
     /// Returns what the leader knows about a storage node. Fails if there is none with this name.
     pub async fn storage_node(&self, node: NodeName) -> Result<StorageNodeInfo, Failure> {
         self.nodes()

@@ -150,6 +150,23 @@ impl Admin {
         checked
     }
 
+    /// Begins the maintenance of storage nodes and metadata nodes, even if chunks or writes become unavailable.
+    pub async fn force_maintenance(
+        &self,
+        nodes: &[NodeId],
+        members: &BTreeSet<NodeId>,
+        time: Duration,
+    ) -> Result<(), ClientError> {
+        let until = self.status().await?.cluster_time.plus(time);
+        for node in nodes {
+            self.set_node_mode(*node, NodeMode::Maintenance { until }).await?;
+        }
+        if !members.is_empty() {
+            self.excuse_members(members.iter().copied(), until).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the metadata nodes on the host with the name `host`, and on the hosts of which `storage` has all storage nodes.
     pub async fn members_beside(
         &self,

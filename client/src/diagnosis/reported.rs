@@ -217,6 +217,10 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
             advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
         ),
+        Reported::SnapshotsLate(roots) => (
+            format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
+            advise("check the clock of the leader, and release held snapshots if there are too many; list them").run("snapshot list"),
+        ),
         Reported::WastefulFiles(quotas, files) => {
             let names = Vec::from_iter(files.iter().map(ToString::to_string)).join(", ");
             let worst = if names.is_empty() { names } else { format!("; the worst: {names}") };

@@ -7,6 +7,7 @@ use dfs_core::health::RefusalCause;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::SnapshotRefusal;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
@@ -60,6 +61,9 @@ fn hint(error: &ClientError) -> Option<String> {
         }
         ClientError::Refused(Refusal::NotObserver { user }) => {
             return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
+        }
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot)) => {
+            "see `dfs-cli snapshot list`"
         }
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"

@@ -191,6 +191,17 @@ impl fmt::Display for RemotePath {
 }
 
 impl Selection {
+    /// Describes selections, such as `named a or below a/`.
+    #[must_use]
+    pub fn describe(selections: &[Selection]) -> String {
+        let place = |selection: &Selection| match selection {
+            Selection::File(name) => format!("named {name}"),
+            Selection::Prefix(prefix) if prefix.is_empty() => "in the whole cluster".to_owned(),
+            Selection::Prefix(directory) => format!("below {directory}"),
+        };
+        selections.iter().map(place).collect::<Vec<_>>().join(" or ")
+    }
+
     /// Returns the text with which the selected names begin.
     pub fn text(&self) -> NameBytes {
         match self {

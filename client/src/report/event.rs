@@ -61,6 +61,7 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
         Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
         Decision::SessionEnded { .. } | Decision::SessionResumed { .. } => "session",
+        Decision::SnapshotsChanged { .. } => "snapshot",
         Decision::UserAdded { .. }
         | Decision::UserRemoved { .. }
         | Decision::MembershipSet { .. }
@@ -138,6 +139,7 @@ fn sentence(decision: &Decision) -> String {
             None => format!("session {session} of {label:?} has expired, and lost its locks"),
         },
         Decision::SessionResumed { session, label } => format!("session {session} of {label:?} has got its locks back"),
+        Decision::SnapshotsChanged { by, place, change } => format!("{by} has {change} of {place}"),
         Decision::UserAdded { by, user, home: None } => format!("{by} has added the user {user}"),
         Decision::UserAdded { by, user, home: Some((place, quota)) } => {
             format!("{by} has added the user {user}, with all rights on {place}; quota: {quota}")

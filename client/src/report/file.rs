@@ -3,6 +3,7 @@
 use super::timestamp::rfc3339;
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::name::{FileName, NameBytes};
+use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::posix_mode;
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged};
 use schemars::JsonSchema;
@@ -215,6 +216,13 @@ pub struct PurgeReport {
     pub files: u64,
     /// Their total size. Bytes that other files use too are not freed.
     pub file_bytes: u64,
+}
+
+impl std::fmt::Display for PurgeReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "purged {} ({})", count(self.files, "file", "files"), ByteCount(self.file_bytes))?;
+        f.write_str(if self.file_bytes == 0 { "" } else { "; the space is freed within five minutes" })
+    }
 }
 
 impl From<Purged> for PurgeReport {

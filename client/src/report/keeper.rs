@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The kind of a keeper, and what tells it apart from others of the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct KeeperReport {
-    /// What it is: `file`, `older_version`, `part`, `held`, `trash`, `displaced` or `upload`.
+    /// What it is: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
     pub keeper: Option<&'static str>,
     /// The S3 version id of an older version.
     pub version_id: Option<String>,
@@ -28,7 +28,11 @@ impl From<KeeperRole> for KeeperReport {
                 KeeperReport { upload_id: Some(upload.to_string()), part: Some(part), ..report }
             }
             KeeperRole::Held(session) => KeeperReport { session: Some(session.0), ..report },
-            KeeperRole::File | KeeperRole::Trash | KeeperRole::Displaced | KeeperRole::Upload => report,
+            KeeperRole::File
+            | KeeperRole::Trash
+            | KeeperRole::Displaced
+            | KeeperRole::Upload
+            | KeeperRole::Snapshot => report,
         }
     }
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 pub struct KeeperUsageReport {
     /// The whole name of the directory or file.
     pub name: String,
-    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced` or `upload`.
+    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
     pub keeper: &'static str,
     /// Number of keepers of this kind.
     pub count: u64,

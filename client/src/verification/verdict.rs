@@ -1,10 +1,42 @@
 //! What the result of a verification means.
 
 use crate::failure::{Failure, FailureKind};
+use crate::report::moment::span;
 use crate::{AffectedFile, CopyCounts, VerificationReport};
-use dfs_core::unit::count;
+use dfs_core::unit::{ByteCount, count};
+use std::time::Duration;
 
 impl VerificationReport {
+    /// Says in a few lines what was checked within the time `took`, and what was not.
+    #[must_use]
+    pub fn summary(&self, took: Duration) -> String {
+        let VerificationReport { files, gone, chunks, bytes, .. } = self;
+        let copies = count(self.copies().checked(), "copy", "copies");
+        let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
+        let others =
+            self.others.iter().map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
+        let keepers = count(*files, "file", "files") + &others.collect::<String>();
+        text += &format!("in {keepers} ({}) in {}\n", ByteCount(*bytes), span(took));
+        if self.is_partial {
+            text +=
+                "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
+        }
+        if self.denied > 0 {
+            text += &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));
+        }
+        if self.given_up_chunks > 0 {
+            text += &format!("{} given up\n", count(self.given_up_chunks, "lost chunk is", "lost chunks are"));
+        }
+        if self.copies_to_make > 0 {
+            let copies = count(self.copies_to_make, "copy is", "copies are");
+            text += &format!("{copies} still to be made: see `dfs-cli status`\n");
+        }
+        if *gone > 0 {
+            text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
+        }
+        text
+    }
+
     /// Checks that all copies are intact.
     ///
     /// # Errors

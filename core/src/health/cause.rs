@@ -124,6 +124,7 @@ impl Refusal {
             | Refusal::BuiltInGroup
             | Refusal::TooManyGrants
             | Refusal::HomeShared(_)
+            | Refusal::Snapshot(_)
             | Refusal::LockLost => Request,
         }
     }

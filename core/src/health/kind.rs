@@ -61,6 +61,7 @@ problem_kinds! {
     KeysWaiting            "keys_waiting"              Degraded    Leader;
     RevocationsFull        "revocations_full"          Degraded    Leader;
     AccessSecretLost       "access_secret_lost"        Degraded    Leader;
+    SnapshotsLate          "snapshots_late"            Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;
     Incomplete             "incomplete"                Notice      Leader;
     FewHosts               "few_hosts"                 Notice      Leader;

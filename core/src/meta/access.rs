@@ -22,11 +22,13 @@ mod object;
 mod permit;
 mod query;
 mod reserved_name;
+mod snapshot;
 mod upload;
 mod usage;
 pub mod user;
 mod way;
 
+use crate::meta::inode::past_file::PastFile;
 pub use permit::Permit;
 
 use crate::id::{InodeId, Revision, Role};
@@ -173,6 +175,10 @@ impl<'v> Access<'v> {
 
     /// A revision is judged where its file is now. An old version can outlast its file, and is then judged where it was.
     fn on_revision(&self, revision: Revision) -> Result<Permit, StateError> {
+        if let Some(file) = PastFile::of_revision(self.view, revision)? {
+            let rights = file.rights(self.view, &self.requester)?;
+            return Ok(Permit { rights, shows_name: rights.has(Right::List) });
+        }
         let file = self.on_inode(revision.inode)?;
         if file.is_some_and(|permit| permit.rights.is_empty()) {
             return Ok(Permit::NONE);

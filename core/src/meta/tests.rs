@@ -51,6 +51,7 @@ mod resume;
 mod revocation;
 mod session;
 mod small_file;
+mod snapshot;
 mod start;
 mod stored_types;
 mod surplus;

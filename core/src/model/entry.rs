@@ -91,6 +91,13 @@ impl ListEntry {
         }
     }
 
+    /// Returns the extended attributes.
+    #[must_use]
+    pub fn extended(&self) -> &ExtendedAttributes {
+        let (ListEntry::File(FileInfo { extended, .. }) | ListEntry::Directory(DirectoryInfo { extended, .. })) = self;
+        extended
+    }
+
     /// Returns the identity of the file or directory.
     #[must_use]
     pub fn inode(&self) -> InodeId {

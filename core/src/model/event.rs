@@ -379,6 +379,15 @@ pub enum Decision {
         /// How its client has described it.
         label: String,
     },
+    /// A user has taken or changed a snapshot, or set a schedule. What a schedule does is no event.
+    SnapshotsChanged {
+        /// The name of the user.
+        by: String,
+        /// The directory.
+        place: EventPlace,
+        /// What was done.
+        change: super::SnapshotEvent,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -402,6 +411,7 @@ impl Decision {
             | Decision::BucketRemoved { place, .. }
             | Decision::BucketOwnerSet { place, .. }
             | Decision::Purged { place, .. }
+            | Decision::SnapshotsChanged { place, .. }
             | Decision::KeeperGivenUp { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
             Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
@@ -443,6 +453,7 @@ impl Decision {
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
             | Decision::SessionResumed { .. }
+            | Decision::SnapshotsChanged { .. }
             | Decision::RevocationListSkipped { .. } => FormatLevel::SECOND,
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
@@ -538,6 +549,7 @@ impl Decision {
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
             | Decision::SessionResumed { .. }
+            | Decision::SnapshotsChanged { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

@@ -27,6 +27,8 @@ pub enum KeeperKind {
     Displaced,
     /// An open upload.
     Upload,
+    /// A file in a snapshot, which has changed or lost its name since.
+    Snapshot,
 }
 
 /// How the bytes of a keeper count against the quotas above it.
@@ -42,7 +44,7 @@ pub enum QuotaEffect {
 
 impl KeeperKind {
     /// All kinds.
-    pub const ALL: [KeeperKind; 7] = [
+    pub const ALL: [KeeperKind; 8] = [
         KeeperKind::File,
         KeeperKind::OlderVersion,
         KeeperKind::Part,
@@ -50,6 +52,7 @@ impl KeeperKind {
         KeeperKind::Trash,
         KeeperKind::Displaced,
         KeeperKind::Upload,
+        KeeperKind::Snapshot,
     ];
 
     /// Returns the words for one and for several keepers of this kind.
@@ -63,6 +66,7 @@ impl KeeperKind {
             KeeperKind::Trash => ("file in the trash", "files in the trash"),
             KeeperKind::Displaced => ("file with displaced bytes", "files with displaced bytes"),
             KeeperKind::Upload => ("open upload", "open uploads"),
+            KeeperKind::Snapshot => ("file in a snapshot", "files in snapshots"),
         }
     }
 
@@ -77,6 +81,7 @@ impl KeeperKind {
             KeeperKind::Trash => "trash",
             KeeperKind::Displaced => "displaced",
             KeeperKind::Upload => "upload",
+            KeeperKind::Snapshot => "snapshot",
         }
     }
 
@@ -86,17 +91,17 @@ impl KeeperKind {
         match self {
             KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Held => QuotaEffect::Used,
             KeeperKind::Upload => QuotaEffect::Reserved,
-            KeeperKind::Trash | KeeperKind::Displaced => QuotaEffect::Exempt,
+            KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Snapshot => QuotaEffect::Exempt,
         }
     }
 
     /// Returns true if a keeper of this kind has a number of copies that [`SetKeeperCopies`] can change. Displaced bytes follow
-    /// their file, a held file has no directory to follow, and the client of an upload has chosen its number.
+    /// their file, a held file has no directory to follow, the client of an upload has chosen its number, and a snapshot never changes.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
             KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Trash => true,
-            KeeperKind::Held | KeeperKind::Displaced | KeeperKind::Upload => false,
+            KeeperKind::Held | KeeperKind::Displaced | KeeperKind::Upload | KeeperKind::Snapshot => false,
         }
     }
 }
@@ -118,6 +123,8 @@ pub enum KeeperRole {
     Displaced,
     /// An open upload.
     Upload,
+    /// A file in a snapshot. Its name says in which.
+    Snapshot,
 }
 
 impl KeeperRole {
@@ -132,6 +139,7 @@ impl KeeperRole {
             KeeperRole::Trash => KeeperKind::Trash,
             KeeperRole::Displaced => KeeperKind::Displaced,
             KeeperRole::Upload => KeeperKind::Upload,
+            KeeperRole::Snapshot => KeeperKind::Snapshot,
         }
     }
 
@@ -139,7 +147,7 @@ impl KeeperRole {
     #[must_use]
     pub fn suffix(self) -> String {
         match self {
-            KeeperRole::File => String::new(),
+            KeeperRole::File | KeeperRole::Snapshot => String::new(),
             KeeperRole::OlderVersion(version) => format!(" (version {version})"),
             KeeperRole::Part(upload, number) => format!(" (part {number} of upload {upload})"),
             KeeperRole::Held(session) => format!(" (deleted, and open in session {session})"),
@@ -159,6 +167,8 @@ pub enum KeeperId {
     Displaced(InodeId, CommitNumber),
     /// The open upload of this blob.
     Upload(BlobNumber),
+    /// This file in the snapshot with this number.
+    Snapshot(InodeId, CommitNumber),
 }
 
 impl KeeperId {
@@ -167,6 +177,7 @@ impl KeeperId {
     pub fn inode(self) -> Option<InodeId> {
         match self {
             KeeperId::Version(inode, _) | KeeperId::Displaced(inode, _) => Some(inode),
+            KeeperId::Snapshot(inode, _) => Some(inode.in_snapshots()),
             KeeperId::Upload(_) => None,
         }
     }
@@ -221,6 +232,8 @@ pub enum KeeperFate {
     Locked,
     /// It had no name, and goes at its usual time.
     Expires,
+    /// It stays in its snapshots, with its other chunks.
+    InSnapshot,
 }
 
 /// The result of [`GiveUp`] in the log.

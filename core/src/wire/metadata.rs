@@ -21,6 +21,7 @@ mod operation;
 mod resume;
 mod revocation;
 mod session;
+mod snapshot;
 mod upload;
 mod usage;
 
@@ -41,10 +42,12 @@ pub use operation::*;
 pub use resume::*;
 pub use revocation::*;
 pub use session::*;
+pub use snapshot::*;
 pub use upload::*;
 pub use usage::*;
 
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession, SetClaim};
+pub use crate::model::snapshot::*;
 pub use crate::model::{access::*, access_key::*, bucket::*, credential::*, joining::*, keeper::*, object::*};
 pub use crate::model::{acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*};

@@ -156,6 +156,13 @@ crate::requests! {
         129 change_user     Once<ChangeUser>         => ChangedUser       [Admin, Metadata] Admin;
         130 set_bucket_owner Once<SetBucketOwner>     => BucketInfo        [Admin, Metadata] Admin;
         131 resume_session  ResumeSession            => ()                [Client, Metadata] User;
+        132 prepare_snapshots PrepareSnapshots       => RootReadiness     [Client, Metadata] Manage;
+        133 create_snapshot Once<CreateSnapshot>     => SnapshotInfo      [Client, Metadata] Manage;
+        134 change_snapshot Once<ChangeSnapshot>     => ()                [Client, Metadata] Manage;
+        135 set_snapshot_schedule Once<SetSnapshotSchedule> => ()         [Admin, Metadata]  Admin;
+        136 list_roots      ListRoots                => RootPage          [Client, Metadata] User;
+        137 list_snapshots  ListSnapshots            => Vec<SnapshotInfo> [Client, Metadata] Lookup;
+        138 diff_snapshots  DiffSnapshots            => DiffPage          [Client, Metadata] List;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

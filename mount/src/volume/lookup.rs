@@ -147,6 +147,8 @@ impl Volume {
     async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
         let OpenedEntry { entry, rights, is_sealed, locations } =
             self.client.tree().open(FileTarget::Path(name.path()?)).await.map_err(errno)?;
+        // A mount names directories by their ids, and those in snapshots do not say in which.
+        let entry = entry.filter(|entry| !entry.inode().is_in_snapshots());
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }

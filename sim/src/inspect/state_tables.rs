@@ -84,6 +84,8 @@ pub struct StateTables {
     /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     pub sessions: BTreeMap<SessionId, SessionRecord>,
+    /// The past rows of snapshots that keep a blob: the blob, the root, the file and the snapshot.
+    pub past_uses: BTreeSet<(BlobNumber, InodeId, InodeId, CommitNumber)>,
     /// The sessions that have expired, and can be resumed.
     pub expired_sessions: BTreeSet<SessionId>,
     /// The sessions that lock or hold each file, with their locks.
@@ -209,6 +211,11 @@ impl StateTables {
         rows.filter(move |(_, change)| change.version == created).map(|(id, _)| *id)
     }
 
+    /// Returns true if a past row of a snapshot keeps a blob.
+    pub fn is_in_snapshot(&self, blob: BlobNumber) -> bool {
+        self.past_uses.range((blob, InodeId(0), InodeId(0), CommitNumber(0))..).next().is_some_and(|key| key.0 == blob)
+    }
+
     /// Returns the versions that are recorded as users of a blob.
     pub fn users(&self, blob: BlobNumber) -> impl Iterator<Item = VersionId> {
         let first = match self.blobs.get(&blob) {
@@ -292,6 +299,7 @@ impl StateTables {
             Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
             Some(StateRecord::Session(id, session)) => set_row(&mut self.sessions, id, session, exists),
             Some(StateRecord::ExpiredSession(id, _)) => set_key(&mut self.expired_sessions, id, exists),
+            Some(StateRecord::PastUse(key, ())) => set_key(&mut self.past_uses, key, exists),
             Some(StateRecord::Claims(inode, claims)) => set_row(&mut self.claims, inode, claims, exists),
             Some(StateRecord::ClaimedBy(claim, ())) => set_key(&mut self.claimed_by, claim, exists),
             Some(StateRecord::Usage(directory, usage)) => set_row(&mut self.usage, directory, usage, exists),

@@ -67,7 +67,7 @@ impl Stage<'_> {
     }
 
     /// Makes a keeper of this kind, with the key `key` in a bucket. An older version needs versioning. The trash, held files and
-    /// displaced bytes need a bucket without it.
+    /// displaced bytes need a bucket without it, and a snapshot one of its own.
     pub async fn make_keeper(&self, kind: KeeperKind, (bucket, name): (InodeId, &str), key: &str) -> MadeKeeper {
         let make = async {
             let (client, whole) = (self.observer(), FileName::new(format!("{name}/{key}"))?);
@@ -101,6 +101,18 @@ impl Stage<'_> {
                     let (_, file) = self.put_object(&key).await?;
                     client.overwrite(&file, 0, std::io::Cursor::new(body(0))).await?;
                     (KeeperRole::Displaced, file.blob)
+                }
+                KeeperKind::Snapshot => {
+                    let (_, file) = self.put_object(&key).await?;
+                    client
+                        .snapshots(Some(FileName::new(name)?))
+                        .create("s")
+                        .await
+                        .map_err(|failure| failure.message)?;
+                    client.tree().delete(whole.clone(), None).await?;
+                    client.tree().purge(&whole, true).await?;
+                    text = format!("{name}/.snapshots/s/{}", key.name);
+                    (KeeperRole::Snapshot, file.blob)
                 }
                 KeeperKind::Upload => {
                     client.stage(body(0), staging(&key)?).await?;
@@ -161,13 +173,25 @@ impl Stage<'_> {
                 locates: false,
             };
             let file = self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
-            let (mut reader, mut bytes) = (self.observer().download(&file, &Default::default())?, Vec::new());
-            while let Some(piece) = reader.next().await? {
-                bytes.extend_from_slice(&piece);
-            }
-            require(bytes == body(1), || "it has other bytes".to_owned())
+            self.require_first_body(&file).await
         };
         self.step(format_args!("read {}", keeper.text), read).await;
+    }
+
+    /// Requires that a file in a snapshot can be read, with the bytes that it was made with.
+    pub async fn read_in_snapshot(&self, keeper: &MadeKeeper) {
+        let read = async {
+            self.require_first_body(&self.observer().tree().stat(FileName::new(keeper.text.as_str())?).await?).await
+        };
+        self.step(format_args!("read {}", keeper.text), read).await;
+    }
+
+    async fn require_first_body(&self, file: &FileInfo) -> Result<(), AnyError> {
+        let (mut reader, mut bytes) = (self.observer().download(file, &Default::default())?, Vec::new());
+        while let Some(piece) = reader.next().await? {
+            bytes.extend_from_slice(&piece);
+        }
+        require(bytes == body(1), || "it has other bytes".to_owned())
     }
 
     /// Waits until the metadata on the disks counts exactly this many copies of each chunk of a keeper, none of them on `without`.

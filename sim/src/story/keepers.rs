@@ -10,6 +10,8 @@ use dfs_core::wire::metadata::{Health, KeeperFate, KeeperKind};
 
 pub(super) fn all() -> Vec<Story> {
     vec![
+        story("snapshot-outlives-disks", 1, 4, snapshot_outlives_disks)
+            .shows("A purged file that only a snapshot keeps is repaired and drained like any other."),
         story("every-keeper-damaged", 1, 3, every_keeper_damaged)
             .shows("`verify` and `fsck` name each kind of keeper whose bytes are lost, and each can be given up (87, 171)."),
         story("keepers-follow-replication", 1, 4, keepers_follow_replication)
@@ -30,7 +32,11 @@ async fn every_keeper_damaged(stage: &Stage<'_>) {
     let plain = (stage.add_bucket("plain", false, 3).await, "plain");
     let mut keepers = Vec::new();
     for kind in KeeperKind::ALL {
-        let bucket = if kind == KeeperKind::OlderVersion { vault } else { plain };
+        let bucket = match kind {
+            KeeperKind::OlderVersion => vault,
+            KeeperKind::Snapshot => (stage.add_bucket("past", false, 3).await, "past"),
+            _ => plain,
+        };
         keepers.push(stage.make_keeper(kind, bucket, kind.key()).await);
     }
     for keeper in &keepers {
@@ -44,7 +50,7 @@ async fn every_keeper_damaged(stage: &Stage<'_>) {
     stage.expect_fsck_to_name(&keepers).await;
     stage
         .expect_status("all but the trash and the displaced bytes raise the alarm", |status| {
-            status.repair.chunks_unavailable == 5
+            status.repair.chunks_unavailable == 6
         })
         .await;
     for keeper in &keepers {
@@ -52,6 +58,7 @@ async fn every_keeper_damaged(stage: &Stage<'_>) {
             KeeperKind::File | KeeperKind::OlderVersion => KeeperFate::Deleted,
             KeeperKind::Part | KeeperKind::Upload => KeeperFate::Discarded,
             KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced => KeeperFate::Expires,
+            KeeperKind::Snapshot => KeeperFate::InSnapshot,
         };
         stage.give_up(keeper, fate).await;
     }
@@ -88,6 +95,24 @@ async fn keepers_follow_replication(stage: &Stage<'_>) {
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
     stage.read_version(&keepers[0]).await;
+    stage.set_mode(node, Active).await;
+}
+
+async fn snapshot_outlives_disks(stage: &Stage<'_>) {
+    let bucket = (stage.add_bucket("past", false, 3).await, "past");
+    let file = stage.make_keeper(KeeperKind::Snapshot, bucket, "gone").await;
+    stage.wait(minutes(20)).await;
+    for id in 1..=3 {
+        let node = stage.inject(EmptyDisk, Storage(id)).await;
+        stage.recover(node).await;
+        stage.wait(minutes(1)).await;
+        stage.expect_kept(&file, 3, None).await;
+    }
+    let node = stage.set_mode(stage.holder_of(&file).await, Draining).await;
+    stage.within(seconds(60)).until_drained(node).await;
+    let Storage(id) = node else { unreachable!("a holder is a storage node") };
+    stage.expect_kept(&file, 3, Some(id)).await;
+    stage.read_in_snapshot(&file).await;
     stage.set_mode(node, Active).await;
 }
 

@@ -211,6 +211,18 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
             case(by, ShowReplication { target: target.clone() }),
             case(by, ShowGrants { target: target.clone(), skipped: 0 }),
             case(by, ShowUsage { target: directory.clone() }),
+            case(by, PrepareSnapshots { directory: directory.clone() }),
+            case(by, it.once(CreateSnapshot { directory: directory.clone(), name: "new".to_owned() })),
+            case(
+                by,
+                it.once(ChangeSnapshot {
+                    directory: directory.clone(),
+                    name: "s".to_owned(),
+                    action: SnapshotAction::Delete,
+                }),
+            ),
+            case(by, ListSnapshots { directory: directory.clone(), after: None }),
+            case(by, DiffSnapshots { directory: directory.clone(), from: "s".to_owned(), to: None, after: None }),
             case(by, it.once(SetQuota { target: FileTarget::Path(path("limited")), change: Quota::default().into() })),
             case(by, ListLevel { start, prefix, after: None, limit: 9 }),
             case(by, create_blob(nonce(), upload.clone())),
@@ -302,6 +314,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Nothing, ShowSettings {}),
         case(By::Nothing, ShowTime {}),
         case(By::Nothing, WhoAmI {}),
+        case(By::Nothing, ListRoots { after: None }),
         case(By::Nothing, ListQuotas { after: None }),
         case(By::Nothing, ShowSpace { inode: it.directory }),
         case(By::Nothing, ListGrants { principal, after: None }),
@@ -401,6 +414,7 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
     let (admin, metadata) = (TestPeer::new(&cluster, Role::Admin, "root"), destination(&cluster, "metadata-1"));
     let storage_nodes = ["storage-1", "storage-2"].map(|node| destination(&cluster, node));
     let it = Fixture::new(&cluster, &admin, &users[3].1).await;
+    cluster.run(&["snapshot", "create", SECRET, "s"]).succeeds();
 
     let mut wrong = Vec::new();
     for (user, peer) in &users {

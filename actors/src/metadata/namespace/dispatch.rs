@@ -74,6 +74,17 @@ impl NamespaceServer {
             Once<SetAttributes> => self.set_attributes(request, client),
             Once<ChangeOwner> => raft.write_for(client, request),
             Once<Purge> => self.record(client, request),
+            // Snapshots.
+            PrepareSnapshots => raft.write_for(client, request),
+            Once<CreateSnapshot> => async move {
+                self.check_space_for(request.key).await?;
+                raft.write_for(client, request).await
+            },
+            Once<ChangeSnapshot> => raft.write_for(client, request),
+            Once<SetSnapshotSchedule> => raft.write_for(client, request),
+            ListRoots => self.read(client, move |access| access.list_roots(&request)),
+            ListSnapshots => self.read(client, move |access| access.list_snapshots(&request)),
+            DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
             RenewSession => self.renew(request, client),

@@ -62,7 +62,9 @@ impl NamespaceServer {
         let newer = self.endpoint.newer_storage_nodes();
         let refusing = nodes.registered.iter().filter(|record| newer.contains(&record.node)).count() as u64;
         let newest = self.endpoint.build().levels.newest;
+        let late = self.raft.read_local(|view| meta::late_schedules(view)).await?;
         let found = [
+            (late > 0).then_some(Problem::SnapshotsLate(late)),
             totals.history.outdated_by.map(Problem::MetadataOutdated),
             (refusing > 0).then_some(Problem::HistoryRefused(refusing)),
             self.upload_refusal(quorum, deadline).await?.map(Problem::UploadsRefused),

@@ -151,6 +151,7 @@ fn describe(fate: KeeperFate) -> (&'static str, &'static str) {
         KeeperFate::Deleted => ("deleted", "given up, and moved to the trash"),
         KeeperFate::Discarded => ("discarded", "discarded; its client must send it again"),
         KeeperFate::Locked => ("locked", "given up; it is locked, so it stays with its other chunks"),
+        KeeperFate::InSnapshot => ("in_snapshot", "given up; it stays in its snapshots, with its other chunks"),
         KeeperFate::Expires => ("expires", "given up; it goes at its usual time"),
     }
 }

@@ -107,7 +107,7 @@ impl Status {
         if matches!(error, ClientError::Unavailable { .. })
             && let Some(members) = client.admin().leaderless().await
         {
-            let failure = Failure::from(error).hint(leaderless::hint(&members));
+            let failure = Failure::from(error).hint(members.hint());
             return Ok(Status {
                 diagnosis: members.diagnosis(),
                 known: ClusterState::Leaderless(members.into(), failure),

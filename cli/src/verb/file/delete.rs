@@ -8,15 +8,12 @@ use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
-use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::check_complete;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{NameBytes, OperationId, Removal, Tree};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
-use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileInfo, FileTarget};
 use dfs_transport::world::World;
 
@@ -117,14 +114,8 @@ impl DeleteArgs {
             return Ok(());
         }
         check_can_confirm(false)?;
-        let mut found = Removal::default();
-        for prefix in prefixes {
-            let mut listing = tree.list(prefix);
-            while let Some(entry) = listing.next_entry().await? {
-                found.add(&entry);
-            }
-        }
-        if found.files + found.directories > 0 && !confirmed(world, question(prefixes, &found)).await? {
+        let found = tree.count_all(prefixes).await?;
+        if found.files + found.directories > 0 && !confirmed(world, found.question(prefixes)).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }
         Ok(())
@@ -137,11 +128,11 @@ impl DeleteArgs {
                 found.add(&entry);
                 print(format_args!("would delete {}\n", entry.text()))?;
             }
-            return summary(prefix, found).map(|deleted| note(format_args!("dry run; would have {deleted}")));
+            return found.summary(prefix).map(|deleted| note(format_args!("dry run; would have {deleted}")));
         }
         let mut failed = failure_notes("not deleted");
         let removal = tree.delete_all(prefix, |entry, error| failed(&entry.text().to_string(), error)).await;
-        summary(prefix, removal).map(|deleted| self.report(deleted))
+        removal.summary(prefix).map(|deleted| self.report(deleted))
     }
 
     fn report(&self, text: String) {
@@ -166,41 +157,9 @@ fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     }
 }
 
-fn question(prefixes: &[NameBytes], found: &Removal) -> String {
-    let place = match prefixes {
-        [prefix] if !prefix.ends_with(b"/") => format!("whose names begin with {prefix:?}"),
-        directories => format!("in {}", directories.iter().map(NameBytes::to_string).collect::<Vec<_>>().join(", ")),
-    };
-    format!("delete {} {place}? [y/N] ", counted(found))
-}
-
-/// Returns the numbers of files and directories as text, such as `2 files (3 KiB) and 1 directory`.
-fn counted(removal: &Removal) -> String {
-    let files = format!("{} ({})", count(removal.files, "file", "files"), ByteCount(removal.bytes));
-    match removal.directories {
-        0 => files,
-        directories => format!("{files} and {}", count(directories, "directory", "directories")),
-    }
-}
-
-/// Describes the result of a deletion. Fails if files with the prefix may be left, or if there were none.
-fn summary(prefix: &NameBytes, removal: Removal) -> Result<String, Failure> {
-    let mut deleted = format!("deleted {}", counted(&removal));
-    let Removal { files, directories, gone, failed, stopped, .. } = removal;
-    if gone > 0 {
-        deleted += &format!(", {gone} already gone or replaced");
-    }
-    check_complete(&deleted, "deleted", failed, stopped)?;
-    if files + directories + gone == 0 {
-        return Err(Failure::new(FailureKind::NotFound, format_args!("no name begins with {prefix:?}")));
-    }
-    Ok(deleted)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::ClientError;
     use dfs_client::sample::file_info;
 
     #[test]
@@ -210,30 +169,5 @@ mod tests {
             [0, 1, 2].map(name),
             [Err(FailureKind::NotFound), Ok(FileName::new("a").unwrap()), Err(FailureKind::Refused)]
         );
-    }
-
-    #[test]
-    fn the_question_says_whether_a_prefix_or_directories_are_meant() {
-        let asked = question(&["photos".into()], &Removal { files: 3, bytes: 2048, ..Removal::default() });
-        assert_eq!(asked, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
-        let asked = question(&["a/".into(), "b/".into()], &Removal { directories: 1, ..Removal::default() });
-        assert_eq!(asked, "delete 0 files (0 B) and 1 directory in a/, b/? [y/N] ");
-    }
-
-    #[test]
-    fn the_exit_code_says_whether_all_is_deleted() {
-        let done = || Removal { files: 2, bytes: 2048, ..Removal::default() };
-        assert_eq!(summary(&"a/".into(), done()).unwrap(), "deleted 2 files (2 KiB)");
-        let told = summary(&"a/".into(), Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
-        assert_eq!(told, "deleted 1 file (1 B), 3 already gone or replaced");
-        let failure = summary(&"a/".into(), Removal { failed: 1, ..done() }).unwrap_err();
-        assert_eq!(
-            (failure.kind, failure.message.as_str()),
-            (FailureKind::Other, "deleted 2 files (2 KiB); 1 could not be deleted")
-        );
-        assert_eq!(summary(&"a/".into(), Removal::default()).unwrap_err().kind, FailureKind::NotFound);
-        let failure = summary(&"a/".into(), Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
-        assert_eq!(failure.kind, FailureKind::Refused);
-        assert!(failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "), "{failure}");
     }
 }

@@ -7,16 +7,13 @@ use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::{note, print};
-use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::report::PurgeReport;
-use dfs_client::{Client, ClientError, NameBytes, Removal};
-use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_client::{Client, NameBytes};
 use dfs_core::name::FileName;
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{DeletedFile, ListDeleted, Purged};
+use dfs_core::wire::metadata::Purged;
 use dfs_transport::world::World;
 
 const EXAMPLES: &str = "\
@@ -77,28 +74,20 @@ impl PurgeArgs {
             return print(format_args!("{}\n", json::line(&PurgeReport::from(purged))));
         }
         if !self.quiet {
-            note(summary(purged));
+            note(PurgeReport::from(purged));
         }
         Ok(())
     }
 
     async fn purge(&self, world: &World, client: &Client, selections: Vec<Selection>) -> Result<Purged, Failure> {
-        let mut found = Removal::default();
-        for selection in &selections {
-            for_each_deleted(client, selection, |item| found.add(&item.entry)).await?;
-        }
+        let found = client.tree().count_deleted(&selections).await?;
         if found.files + found.directories == 0 {
             return self.target.nothing_found(&selections);
         }
-        if !self.yes && !confirmed(world, question(&selections, &found)).await? {
+        if !self.yes && !confirmed(world, found.purge_question(&selections)).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was purged"));
         }
-        let mut all = Purged::default();
-        for selection in selections {
-            let Purged { files, bytes, more } = client.tree().purge(selection.text(), selection.is_file()).await?;
-            all = Purged { files: all.files + files, bytes: all.bytes.saturating_add(bytes), more };
-        }
-        Ok(all)
+        Ok(client.tree().purge_all(&selections).await?)
     }
 }
 
@@ -122,56 +111,19 @@ impl Target {
         if self.all {
             return Ok(Purged::default());
         }
-        Err(Failure::new(FailureKind::NotFound, format_args!("there is no deleted file {}", place(selections)))
-            .hint("see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory"))
+        Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("there is no deleted file {}", Selection::describe(selections)),
+        )
+        .hint("see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory"))
     }
-}
-
-fn place(selections: &[Selection]) -> String {
-    let place = |selection: &Selection| match selection {
-        Selection::File(name) => format!("named {name}"),
-        Selection::Prefix(prefix) if prefix.is_empty() => "in the whole cluster".to_owned(),
-        Selection::Prefix(directory) => format!("below {directory}"),
-    };
-    selections.iter().map(place).collect::<Vec<_>>().join(" or ")
-}
-
-fn question(selections: &[Selection], found: &Removal) -> String {
-    let mut what = format!("{} ({})", count(found.files, "deleted file", "deleted files"), ByteCount(found.bytes));
-    if found.directories > 0 {
-        what += &format!(" and {}", count(found.directories, "directory", "directories"));
-    }
-    format!("purge {what} {}? This cannot be undone. [y/N] ", place(selections))
-}
-
-/// Calls `visit` with each selected item of the trash.
-pub async fn for_each_deleted(
-    client: &Client,
-    selection: &Selection,
-    mut visit: impl FnMut(&DeletedFile),
-) -> Result<(), ClientError> {
-    let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
-    let mut request = ListDeleted { prefix: selection.text(), whole_name: selection.is_file(), after: None, limit };
-    loop {
-        let page = client.tree().list_deleted_page(&request).await?;
-        page.files.iter().for_each(&mut visit);
-        // A page that ends where it begins would cause an endless loop.
-        if page.next.is_none() || page.next == request.after {
-            return Ok(());
-        }
-        request.after = page.next;
-    }
-}
-
-fn summary(purged: Purged) -> String {
-    let done = format!("purged {} ({})", count(purged.files, "file", "files"), ByteCount(purged.bytes));
-    if purged.bytes == 0 { done } else { format!("{done}; the space is freed within five minutes") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::remote_path::tests::path;
+    use dfs_client::Removal;
 
     fn selections(name: &str, is_recursive: bool) -> Result<Vec<Selection>, Failure> {
         Target { path: Some(path(name)), ..Target::default() }.selections(is_recursive)
@@ -180,11 +132,11 @@ mod tests {
     #[test]
     fn the_question_says_what_would_be_purged() {
         let found = Removal { files: 3, bytes: 2048, ..Removal::default() };
-        let asked = question(&selections("a", false).unwrap(), &found);
+        let asked = found.purge_question(&selections("a", false).unwrap());
         assert_eq!(asked, "purge 3 deleted files (2 KiB) named a? This cannot be undone. [y/N] ");
         let all = Target { all: true, ..Target::default() }.selections(false).unwrap();
-        assert!(question(&all, &found).contains("(2 KiB) in the whole cluster?"));
-        let asked = question(&selections("a", true).unwrap(), &Removal { directories: 1, ..found });
+        assert!(found.purge_question(&all).contains("(2 KiB) in the whole cluster?"));
+        let asked = Removal { directories: 1, ..found }.purge_question(&selections("a", true).unwrap());
         assert!(asked.contains("and 1 directory named a or below a/?"), "{asked}");
     }
 
@@ -204,7 +156,10 @@ mod tests {
     #[test]
     fn the_result_is_shown_as_text_and_as_json() {
         let purged = Purged { files: 2, bytes: 2048, more: false };
-        assert_eq!(summary(purged), "purged 2 files (2 KiB); the space is freed within five minutes");
+        assert_eq!(
+            PurgeReport::from(purged).to_string(),
+            "purged 2 files (2 KiB); the space is freed within five minutes"
+        );
         assert_eq!(json::line(&PurgeReport::from(purged)), r#"{"files":2,"file_bytes":2048}"#);
     }
 }

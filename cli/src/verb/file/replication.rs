@@ -126,9 +126,12 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
         let message = format!("not applied to {}: {why}", counted(kind, number));
         let is_lasting = match kind {
             KeeperKind::File | KeeperKind::OlderVersion => true,
-            KeeperKind::Part | KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => {
-                false
-            }
+            KeeperKind::Part
+            | KeeperKind::Held
+            | KeeperKind::Trash
+            | KeeperKind::Displaced
+            | KeeperKind::Upload
+            | KeeperKind::Snapshot => false,
         };
         if is_lasting && failure.is_none() {
             failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));

@@ -1,6 +1,5 @@
 //! `undelete`: restores a deleted or replaced file, or undoes the last removal in a directory.
 
-use super::purge::for_each_deleted;
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
 use crate::command::name_argument::file_name;
@@ -10,15 +9,14 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::naming::remote_path::{RemotePath, Selection};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::parse_span;
 use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, ClientError, NameBytes, Replace, RestoreScope};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::BucketRefusal;
-use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileTarget, ListEntry, RemovalReason};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -114,7 +112,10 @@ impl UndeleteArgs {
 
     async fn restore_path(&self, client: &Client, path: &RemotePath, scope: RestoreScope) -> Result<(), Failure> {
         match path.file() {
-            Some(name) if !self.recursive || self.as_of.is_none() && self.was_file_last(client, name).await? => {
+            Some(name)
+                if !self.recursive
+                    || self.as_of.is_none() && client.tree().was_file_deleted_last(name, self.since).await? =>
+            {
                 self.restore_name(client, name).await
             }
             _ if self.recursive => self.restore_all(client, &path.prefix(), scope).await,
@@ -122,22 +123,6 @@ impl UndeleteArgs {
                 Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r"))
             }
         }
-    }
-
-    /// True if a file with this name was deleted later than anything in a directory with this name.
-    async fn was_file_last(&self, client: &Client, name: &FileName) -> Result<bool, ClientError> {
-        let is_deletion = |item: &DeletedFile| {
-            let age = Duration::from_millis(item.removed_ms);
-            item.reason == RemovalReason::Deleted && self.since.is_none_or(|since| age <= since)
-        };
-        let (mut file, mut below) = (None, None);
-        let raise =
-            |last: &mut Option<u64>, item: &DeletedFile| *last = (*last).max(is_deletion(item).then_some(item.number));
-        for_each_deleted(client, &Selection::File(name.clone()), |item| raise(&mut file, item)).await?;
-        if file.is_some() {
-            for_each_deleted(client, &Selection::Prefix(name.prefix()), |item| raise(&mut below, item)).await?;
-        }
-        Ok(file > below)
     }
 
     async fn restore_name(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
@@ -154,16 +139,7 @@ impl UndeleteArgs {
             Some(to) => to.clone(),
             None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
-        let entry = match id {
-            FileTarget::Inode(inode) => match tree.link(inode, to.clone(), self.overwrite).await {
-                // A bucket with versioning takes only new versions.
-                Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {
-                    tree.copy(id, to, self.replace()).await.map(ListEntry::File)
-                }
-                linked => linked,
-            },
-            revision => tree.copy(revision, to, self.replace()).await.map(ListEntry::File),
-        };
+        let entry = tree.restore_id(id, to, self.replace()).await;
         self.report(&restored(&entry.map_err(explain)?));
         Ok(())
     }

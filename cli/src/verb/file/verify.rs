@@ -6,18 +6,16 @@ use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
-use crate::view::table::{Table, count, counted};
+use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::report::VerifyReport;
-use dfs_client::report::moment::span;
 use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verification, VerificationReport};
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
-use dfs_transfer::TreeSize;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -113,7 +111,7 @@ impl VerifyArgs {
             }
             client.verify_name(name, results).await
         });
-        let mut total = pin!(tree_size(client, prefix));
+        let mut total = pin!(async { client.tree().count_all(std::slice::from_ref(prefix)).await.ok() });
         let (mut is_counting, mut shown) = (!selection.is_file(), 0);
         if is_counting {
             progress.started(None);
@@ -137,7 +135,7 @@ impl VerifyArgs {
 }
 
 fn report_text(report: &VerificationReport, took: Duration) -> String {
-    let VerificationReport { files, gone, chunks, bytes, nodes, affected, affected_files, .. } = report;
+    let VerificationReport { nodes, affected, affected_files, .. } = report;
     let mut text = String::new();
     if !nodes.is_empty() {
         let mut table = Table::new(["NODE", ">COPIES", ">SIZE", ">DAMAGED", ">MISSING", ">NOT CHECKED"]);
@@ -164,37 +162,7 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
         text +=
             &if more > 0 { format!("and {}\n\n", count(more, "other file", "other files")) } else { "\n".to_owned() };
     }
-    let copies = count(report.copies().checked(), "copy", "copies");
-    text += &format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
-    let others = report.others.iter().map(|(kind, number)| format!(", {}", counted(*kind, *number)));
-    let keepers = count(*files, "file", "files") + &others.collect::<String>();
-    text += &format!("in {keepers} ({}) in {}\n", ByteCount(*bytes), span(took));
-    if report.is_partial {
-        text += "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
-    }
-    if report.denied > 0 {
-        text += &format!("skipped {} that you may not read\n", count(report.denied, "file", "files"));
-    }
-    if report.given_up_chunks > 0 {
-        text += &format!("{} given up\n", count(report.given_up_chunks, "lost chunk is", "lost chunks are"));
-    }
-    if report.copies_to_make > 0 {
-        let copies = count(report.copies_to_make, "copy is", "copies are");
-        text += &format!("{copies} still to be made: see `dfs-cli status`\n");
-    }
-    if *gone > 0 {
-        text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
-    }
-    text
-}
-
-/// Counts the files whose names begin with `prefix`. Returns `None` if they cannot be listed.
-async fn tree_size(client: &Client, prefix: &NameBytes) -> Option<TreeSize> {
-    let (mut listing, mut size) = (client.tree().list(prefix), TreeSize::default());
-    while let Some(file) = listing.next().await.ok()? {
-        size.add_file(file.size);
-    }
-    Some(size)
+    text + &report.summary(took)
 }
 
 #[cfg(test)]

@@ -4,18 +4,12 @@ use crate::command::runtime::run;
 use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::print;
 use clap::Args;
+use dfs_client::World;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::moment::parse_span;
-use dfs_client::{FileName, World};
-use dfs_core::wire::metadata::BucketName;
-use dfs_lab::s3::{Credentials, Endpoint, REGION, Request, presign};
+use dfs_lab::s3::{Credentials, Endpoint, REGION, Request, object_path, presign, validity};
 use std::fmt::Display;
-use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
-
-/// For how long Signature Version 4 lets a URL be valid.
-const VALIDITY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,19 +38,6 @@ pub struct PresignArgs {
     region: String,
     #[command(flatten)]
     directory: DirectoryArgs,
-}
-
-fn object_path(text: &str) -> Result<String, String> {
-    let path = text.strip_prefix("s3://").unwrap_or(text);
-    let (bucket, _) = path.split_once('/').ok_or("name an object as BUCKET/KEY")?;
-    bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
-    FileName::new(path).map_err(|error| error.to_string())?;
-    Ok(path.to_owned())
-}
-
-fn validity(text: &str) -> Result<Duration, String> {
-    let span = parse_span(text).map_err(|error| error.to_string())?;
-    VALIDITY.contains(&span).then_some(span).ok_or_else(|| "choose a time from 1s to 7d".to_owned())
 }
 
 impl PresignArgs {

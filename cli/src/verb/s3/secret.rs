@@ -6,9 +6,9 @@ use crate::view::output::{note, print};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::blocking;
+use dfs_client::secret_file::{decode, encode};
 use dfs_client::{Client, ClientError, World, local_file};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::KeySecret;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -113,29 +113,4 @@ pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Fa
     };
     let text = blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
     Ok(text.trim().to_owned())
-}
-
-fn encode(secret: &KeySecret) -> String {
-    secret.0.map(|byte| format!("{byte:02x}")).concat() + "\n"
-}
-
-fn decode(text: &str) -> Option<KeySecret> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let digits: [u32; 64] = digits.try_into().ok()?;
-    Some(KeySecret(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_secret_is_read_as_it_was_written() {
-        let secret = KeySecret(std::array::from_fn(|index| index as u8 * 8));
-        let text = encode(&secret);
-        assert_eq!(decode(text.trim()), Some(secret));
-        for bad in ["", &text[1..64], &text.trim().repeat(2), &text.trim().replace('8', "g")] {
-            assert_eq!(decode(bad), None, "{bad}");
-        }
-    }
 }

@@ -162,6 +162,15 @@ pub enum EventDetails {
         /// The host and the mount point, as the mount has reported them.
         label: String,
     },
+    /// A user has taken, deleted, held or released a snapshot, or set a schedule. The kind is `snapshot`.
+    SnapshotsChanged {
+        /// The name of that user.
+        by: String,
+        /// The directory.
+        directory: String,
+        /// What was done, in words.
+        change: String,
+    },
     /// An operator gave up the chunks of files that recoveries have lost, with `meta discard-unknown`. The kind is
     /// `recovery`.
     UnknownChunksDiscarded {
@@ -495,6 +504,9 @@ impl From<&Decision> for EventDetails {
                 others,
             },
             Decision::SessionResumed { session, label } => EventDetails::SessionResumed { session: session.0, label },
+            Decision::SnapshotsChanged { by, place, change } => {
+                EventDetails::SnapshotsChanged { by, directory: place.to_string(), change: change.to_string() }
+            }
             Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
             Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },
             Decision::BucketCreated { by, place, owner } => {

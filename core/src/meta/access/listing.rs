@@ -21,6 +21,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
+        if let Some(path) = self.snapshot_path(request.start, &request.prefix, true)? {
+            return self.list_level_in_snapshots(&path, request);
+        }
         let path = directory_of(&request.prefix);
         if self.rights_at(request.start, path)?.has(Right::List) {
             return level::list_level(self.view, request);
@@ -50,6 +53,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
+        if let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, true)? {
+            return self.list_in_snapshots(&path, request);
+        }
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
         while let Some(prefix) = prefixes.next() {
             // The first page of a directory has the directory itself.

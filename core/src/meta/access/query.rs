@@ -5,14 +5,17 @@ use crate::format::FormatLevel;
 use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::CHUNKS_PER_GROUP;
 use crate::location::Domains;
+use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::event;
 use crate::meta::inode::keeper::KeeperRecord;
+use crate::meta::inode::past_file;
 use crate::meta::inode::{content, inodes};
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{attribute, replication};
+use crate::model::FilePath;
 use crate::model::{Event, FileInfo, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
 use crate::refusal::Refusal;
 use crate::repair::DegradedBlobs;
@@ -27,6 +30,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller has no right on the name, or the start of the path is gone.
     pub fn find_entry(&self, target: &FileTarget) -> Result<FoundEntry, MetadataError> {
+        if let Some(found) = self.find_in_snapshot(target)? {
+            return Ok(found);
+        }
         let Some(permit) = self.look_at(target)? else {
             return Ok(FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false });
         };
@@ -36,6 +42,12 @@ impl Access<'_> {
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
         Ok(FoundEntry { entry, rights, is_sealed: !rights.is_empty() && self.is_sealed(target)? })
+    }
+
+    /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.
+    fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
+        let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
+        self.snapshot_path(*start, name.as_bytes(), false)?.map(|path| self.find_in_snapshots(&path, name)).transpose()
     }
 
     /// Checks that the caller has any right on a file or directory, or is on the way to a grant. Returns `None` for an id that the
@@ -54,6 +66,11 @@ impl Access<'_> {
     /// # Errors
     /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file.
     pub fn stat(&self, target: &FileTarget) -> Result<FileInfo, MetadataError> {
+        match self.find_in_snapshot(target)?.map(|found| found.entry) {
+            Some(Some(ListEntry::File(info))) => return Ok(info),
+            Some(_) => return Err(Refusal::NotFound.into()),
+            None => {}
+        }
         let permit = self.look_at(target)?.ok_or(Refusal::NotFound)?;
         let mut info = attribute::stat(self.view, target)?;
         permit.conceal_file(&mut info);
@@ -77,7 +94,12 @@ impl Access<'_> {
     pub(super) fn locate_single_group(&self, file: &FileInfo) -> Result<Vec<GroupLocations>, MetadataError> {
         match file.blob.filter(|_| file.chunk_size.chunk_count(file.size) <= CHUNKS_PER_GROUP.into()) {
             Some(blob) => {
-                content::locate(self.view, &LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 })
+                let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
+                if file.inode.is_in_snapshots() {
+                    self.locate_kept(&request)
+                } else {
+                    content::locate(self.view, &request)
+                }
             }
             None => Ok(Vec::new()),
         }
@@ -106,10 +128,19 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not read the file, or no version of it that can be read uses the blob.
     pub fn locate(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
-        if !self.requester.is_privileged {
+        if request.inode.is_in_snapshots() {
+            let can_read =
+                past_file::can_read_blob(self.view, &self.requester, request.inode.original(), request.blob)?;
+            return if can_read { self.locate_kept(request) } else { Err(Refusal::NotFound.into()) };
+        } else if !self.requester.is_privileged {
             self.require(&self.owner_of_blob(request)?, Right::Read)?;
         }
         content::locate(self.view, request)
+    }
+
+    /// Locates the groups of a blob that a snapshot is known to keep.
+    fn locate_kept(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
+        Ok(locations::of_groups(self.view, request, &BLOBS.referred(self.view, request.blob)?)?)
     }
 
     /// Returns the file of a request, or else its old version that uses the blob.

@@ -11,6 +11,7 @@ use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
 use crate::meta::commit::resume::{self, OpenGroup, TakeOverUpload};
 use crate::meta::commit::small_file;
 use crate::meta::commit::upload::{self, CreatedUpload};
+use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{extent, inodes, mark, version};
 use crate::meta::record::{BlobState, UploadRecord};
 use crate::meta::state::{BLOBS, TRASH, UPLOADS};
@@ -200,7 +201,9 @@ impl Access<'_> {
             (_, Err(MetadataError::Refused(_))) => None,
         };
         let Some(to) = to else { return Ok(()) };
-        let from = match of_inode(base.inode)? {
+        let past = PastFile::of_revision(self.view, base)?
+            .map(|file| mark::of_inode(&file.view(self.view), file.inode, &file.record));
+        let from = match past.transpose()?.or(of_inode(base.inode)?) {
             Some(marked) => Some(marked),
             None => version::find_old(self.view, None, base)?
                 .map(|old| TRASH.referred(self.view, old.trash).map(|item| item.marked))

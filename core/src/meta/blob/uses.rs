@@ -1,4 +1,5 @@
-//! Records which versions use a blob. A blob has at least the redundancy of each user, and is freed with its last one.
+//! Records which versions use a blob. A blob has at least the redundancy of each user, and is freed with its last one, unless
+//! past rows of snapshots keep it.
 //!
 //! Most blobs have one user for life. So the record of a blob has room for one, and only others need a row of their own.
 
@@ -7,6 +8,8 @@ use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, VersionId};
 use crate::meta::state::{BLOBS, GROUPS, Transaction, USES};
+use crate::meta::state::{PAST_BYTES, PAST_USES};
+use crate::meta::table::KeyRange;
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
@@ -57,6 +60,10 @@ pub fn add(
     let mut room = REPLICATED_GROUPS_MAX;
     for number in blobs {
         let mut record = BLOBS.referred(&tx.state, number)?;
+        if *tx.counters.snapshot_roots > 0 && BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
+            let length = record.length().unwrap_or(0).cast_signed();
+            keeping_roots(&tx.state, number)?.into_iter().try_for_each(|root| count_past_bytes(tx, root, -length))?;
+        }
         let BlobState::Stored { first_user, .. } = &mut record.state else {
             return Err(BLOBS.damaged(number).into());
         };
@@ -85,7 +92,61 @@ pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> 
         tx.delete(USES, key(number, user));
     }
     if BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
-        freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length })?;
+        let roots = if *tx.counters.snapshot_roots > 0 { keeping_roots(&tx.state, number)? } else { Vec::new() };
+        if roots.is_empty() {
+            freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length })?;
+        }
+        roots.into_iter().try_for_each(|root| count_past_bytes(tx, root, length.cast_signed()))?;
+    }
+    Ok(())
+}
+
+/// Records that a past row no longer keeps a blob, and frees the blob if nothing else does.
+pub fn remove_past(
+    tx: &mut Transaction<'_>,
+    key @ (number, root, ..): (BlobNumber, InodeId, InodeId, CommitNumber),
+) -> Result<(), StateError> {
+    tx.delete(PAST_USES, key);
+    let record = BLOBS.referred(&tx.state, number)?;
+    if BlobUsers::of(number, &record).next(&tx.state)?.is_some() {
+        return Ok(());
+    }
+    let (roots, bytes) = (keeping_roots(&tx.state, number)?, record.length().ok_or_else(|| BLOBS.damaged(number))?);
+    if !roots.contains(&root) {
+        count_past_bytes(tx, root, -bytes.cast_signed())?;
+    }
+    if roots.is_empty() {
+        freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes })
+    } else {
+        Ok(())
+    }
+}
+
+/// Selects the past rows that keep a blob, from those of the root `first` on.
+pub fn past_uses(number: BlobNumber, first: InodeId) -> KeyRange<(BlobNumber, InodeId, InodeId, CommitNumber), ()> {
+    let key = |blob, root| (blob, root, InodeId(0), CommitNumber(0));
+    PAST_USES.range(key(number, first)..key(number, InodeId(u64::MAX)))
+}
+
+/// Returns the roots whose past rows keep a blob.
+fn keeping_roots(view: &dyn StateReader, number: BlobNumber) -> Result<Vec<InodeId>, StateError> {
+    let (mut roots, mut next) = (Vec::new(), InodeId(0));
+    while let Some((_, root, ..)) = past_uses(number, next).keys(view, 1)?.pop() {
+        roots.push(root);
+        next = InodeId(root.0 + 1);
+    }
+    Ok(roots)
+}
+
+fn count_past_bytes(tx: &mut Transaction<'_>, root: InodeId, difference: i64) -> Result<(), StateError> {
+    match PAST_BYTES
+        .get(&tx.state, root)?
+        .unwrap_or(0)
+        .checked_add_signed(difference)
+        .ok_or_else(|| PAST_BYTES.damaged(root))?
+    {
+        0 => tx.delete(PAST_BYTES, root),
+        bytes => tx.put(PAST_BYTES, root, &bytes),
     }
     Ok(())
 }

@@ -93,7 +93,7 @@ pub fn read_part(view: &dyn StateReader, number: u16, id: InodeId) -> Result<(Pa
     };
     let digests = object::digests_of(id, &version);
     let info = PartInfo { number, offset: 0, size: version.size, digests, modified: version.committed_at };
-    Ok((info, FoundVersion { version, redundancy, undone: None }))
+    Ok((info, FoundVersion { version, redundancy, undone: None, snapshot: None }))
 }
 
 /// Makes an object of the listed parts, and ends the upload.

@@ -138,7 +138,7 @@ impl<'c> NewContent<'c> {
             }
             _ => {
                 let mut editor = ExtentEditor::create(id);
-                extents.into_iter().for_each(|extent| editor.insert(tx, extent));
+                extents.into_iter().try_for_each(|extent| editor.insert(tx, extent))?;
                 editor.finish(tx, wanted)?
             }
         };
@@ -177,13 +177,15 @@ impl<'c> NewContent<'c> {
             return Ok(NewVersion { version: current.clone(), crowded: Vec::new() });
         }
         let moved = |span: FileSpan| FileSpan { offset: start + span.offset, ..span };
-        let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number);
+        let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
         let edited = self.commit.ranges.iter().map(|range| moved(range.span));
         let truncated = FileSpan::from(size..current.size);
         for span in edited.chain([truncated]).filter_map(|span| span.overlap((0..current.size).into())) {
             editor.cut(tx, span)?;
         }
-        self.added.iter().for_each(|extent| editor.insert(tx, ExtentRecord { span: moved(extent.span), ..*extent }));
+        self.added
+            .iter()
+            .try_for_each(|extent| editor.insert(tx, ExtentRecord { span: moved(extent.span), ..*extent }))?;
         editor.check_ranges(tx)?;
         let EditedLayout { layout, crowded } = editor.finish(tx, wanted)?;
         let (committed_at, user) = (tx.request.time, tx.request.user.clone());
@@ -213,11 +215,11 @@ impl<'c> NewContent<'c> {
         let mut changed = differences(&read, &present);
         changed.extend((current.size < merged.end()).then(|| current.size..merged.end()));
 
-        let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number);
+        let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
         for extent in &self.added {
             for part in changed.gaps(&extent.span.range()).filter_map(|gap| extent.within(gap.into())) {
                 editor.cut(tx, part.span)?;
-                editor.insert(tx, part);
+                editor.insert(tx, part)?;
             }
             // No revision has these bytes. They go the way of displaced ones, so the blob is freed even if nothing of it is used.
             for unused in

@@ -5,6 +5,7 @@ use super::new_content::{NewContent, NewVersion};
 use crate::format::Behaviour;
 use crate::id::{InodeId, Revision};
 use crate::meta::inode::facts::{self, Facts, Origin};
+use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{bucket, description, inodes, mark, quota, reservation, retention, trash, version};
@@ -175,7 +176,10 @@ impl<'c> NewFile<'c> {
 
 /// Returns the facts that a file had with a revision, or else those that it has now.
 fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, MetadataError> {
-    let file = tx.get(INODES, revision.inode)?;
+    let file = match PastFile::of_revision(&tx.state, revision)? {
+        Some(past) => Some(past.record),
+        None => tx.get(INODES, revision.inode)?,
+    };
     let is_current = file.as_ref().and_then(InodeRecord::version).is_some_and(|it| it.commit == revision.commit);
     let old = if is_current { None } else { version::find_old(&tx.state, Some(tx.counters.time), revision)? };
     let then = old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));

@@ -4,6 +4,7 @@
 //! table of displaced extents, by range and commit. So a read of the current revision costs what it returns. A read of an earlier
 //! one also passes over what was displaced since, but only in the ranges that it reads.
 
+use super::past_view::PastView;
 use super::version::FoundVersion;
 use crate::id::CommitNumber;
 use crate::limit::RANGE_BYTES;
@@ -61,10 +62,12 @@ pub fn overlapping(
 /// [`Refusal::TooLarge`] if this reads more than `room` rows. Otherwise `room` is reduced by their number.
 pub fn page(
     view: &dyn StateReader,
-    FoundVersion { version, undone, .. }: &FoundVersion,
+    FoundVersion { version, undone, snapshot, .. }: &FoundVersion,
     span: FileSpan,
     (limit, room): (usize, &mut usize),
 ) -> Result<ExtentPage, MetadataError> {
+    let past = snapshot.map(|snapshot| PastView::new(view, snapshot));
+    let view = past.as_ref().map_or(view, |past| past);
     let mut extents = match whole(version) {
         Some(only) => vec![only],
         None => overlapping(view, version.created, span, limit)?,

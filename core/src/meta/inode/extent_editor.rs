@@ -2,6 +2,7 @@
 //!
 //! The cost depends only on the extents that the commit adds and overwrites.
 
+use super::past::VersionWriter;
 use super::{extent, trash};
 use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
@@ -12,7 +13,7 @@ use crate::meta::record::{
     BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Resource, Retention, TrashItem,
     TrashRecord, VersionId, VersionLayout, VersionRecord,
 };
-use crate::meta::state::{BLOBS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction};
+use crate::meta::state::{BLOBS, CHANGES, DISPLACED, RANGES, SHARES, Transaction};
 use crate::meta::table::MetadataError;
 use crate::quorum::Redundancy;
 use crate::range::FileSpan;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The changes of one commit to the extents of one version. They are complete after [`ExtentEditor::finish`].
 pub struct ExtentEditor {
     version: VersionId,
+    rows: VersionWriter,
     commit: CommitNumber,
     /// The revision that the commit changes; absent for a new version.
     before: Option<CommitNumber>,
@@ -56,6 +58,7 @@ impl ExtentEditor {
     pub fn create(version: VersionId) -> ExtentEditor {
         ExtentEditor {
             version,
+            rows: VersionWriter::of_new(version),
             commit: version.created,
             before: None,
             totals: ExtentTotals::default(),
@@ -73,13 +76,20 @@ impl ExtentEditor {
         id: VersionId,
         version: &VersionRecord,
         commit: CommitNumber,
-    ) -> ExtentEditor {
+    ) -> Result<ExtentEditor, MetadataError> {
+        let rows = VersionWriter::of(tx, id)?;
         if let Some(only) = extent::whole(version) {
-            tx.put(EXTENTS, (id.created, version.size), &only);
+            rows.set_extent(tx, version.size, Some(&only))?;
             tx.put(RANGES, (id.created, version.size.saturating_sub(1) / RANGE_BYTES), &1);
-            tx.put(SHARES, (id.created, only.blob), &BlobShare { current: version.size, displaced: 0 });
+            rows.set_share(tx, only.blob, Some(BlobShare { current: version.size, displaced: 0 }))?;
         }
-        ExtentEditor { commit, before: Some(version.commit), totals: version.totals(), ..ExtentEditor::create(id) }
+        Ok(ExtentEditor {
+            rows,
+            commit,
+            before: Some(version.commit),
+            totals: version.totals(),
+            ..ExtentEditor::create(id)
+        })
     }
 
     /// Makes a hole. Readers of earlier revisions keep its bytes.
@@ -92,10 +102,10 @@ impl ExtentEditor {
         }
         self.room = self.room.checked_sub(found.len()).ok_or(Refusal::TooManyExtents { span: self.densest.1 })?;
         for old in found {
-            tx.delete(EXTENTS, (self.version.created, old.span.end()));
+            self.rows.set_extent(tx, old.span.end(), None)?;
             self.count(&old, -1);
             for outside in [0..span.offset, span.end()..u64::MAX] {
-                old.within(outside.into()).into_iter().for_each(|rest| self.insert(tx, rest));
+                old.within(outside.into()).into_iter().try_for_each(|rest| self.insert(tx, rest))?;
             }
             old.within(span).into_iter().for_each(|part| self.displace(tx, part));
         }
@@ -103,9 +113,9 @@ impl ExtentEditor {
     }
 
     /// Adds an extent. The version must have a hole there.
-    pub fn insert(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) {
-        tx.put(EXTENTS, (self.version.created, extent.span.end()), &extent);
+    pub fn insert(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) -> Result<(), MetadataError> {
         self.count(&extent, 1);
+        Ok(self.rows.set_extent(tx, extent.span.end(), Some(&extent))?)
     }
 
     /// Keeps an extent that the version does not have, and so its blob, until this change expires.
@@ -184,7 +194,7 @@ impl ExtentEditor {
             let current = before.current.checked_add_signed(change.current).ok_or_else(|| SHARES.damaged(key))?;
             // Copies of a huge range can displace the same bytes again and again.
             let displaced = before.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
-            tx.put(SHARES, key, &BlobShare { current, displaced });
+            self.rows.set_share(tx, blob, Some(BlobShare { current, displaced }))?;
             if before.current == 0 || current == 0 {
                 let length = BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
                 let counted = |share| if share == 0 { 0 } else { length };

@@ -4,6 +4,7 @@
 //! false if a later log entry has to call it again.
 
 use super::need;
+use super::past::VersionWriter;
 use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::REPLICATED_GROUPS_MAX;
@@ -38,10 +39,14 @@ pub fn remove_version(
     }
     let (created, last) = (id.created, u64::MAX);
     take(tx, DISPLACED, (created, 0, CommitNumber(0), 0)..=(created, last, CommitNumber(last), last), room)?;
-    take(tx, EXTENTS, (created, 0)..=(created, last), room)?;
+    let rows = VersionWriter::of(tx, id)?;
+    for (_, end) in first_keys(tx, EXTENTS, (created, 0)..=(created, last), room)? {
+        rows.set_extent(tx, end, None)?;
+    }
     take(tx, RANGES, (created, 0)..=(created, last), room)?;
-    let shares = take(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), room)?;
-    release(tx, shares.into_iter().map(|((_, blob), _)| blob).collect(), id, room)?;
+    let shares = first_keys(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), room)?;
+    shares.iter().try_for_each(|(_, blob)| rows.set_share(tx, *blob, None))?;
+    release(tx, shares.into_iter().map(|(_, blob)| blob).collect(), id, room)?;
     Ok(*room > 0)
 }
 
@@ -56,6 +61,7 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, room: &mut usize) -
             let key = (created, extent.blob);
             let mut share = SHARES.referred(&tx.state, key)?;
             share.displaced = share.displaced.checked_sub(extent.span.length).ok_or_else(|| SHARES.damaged(key))?;
+            // Snapshots do not see the displaced part of a share.
             if share == BlobShare::default() {
                 tx.delete(SHARES, key);
                 unused.push(extent.blob);
@@ -92,6 +98,16 @@ fn release(
     }
     *room = room.saturating_sub((REPLICATED_GROUPS_MAX - groups) as usize);
     Ok(())
+}
+
+/// Returns the first of these keys that have rows, for the caller to delete.
+fn first_keys<K: Key, V: Record>(
+    tx: &Transaction<'_>,
+    table: Table<K, V>,
+    keys: RangeInclusive<K>,
+    room: &mut usize,
+) -> Result<Vec<K>, StateError> {
+    table.range(keys).keys(&tx.state, *room).inspect(|keys| *room -= keys.len())
 }
 
 /// Deletes the first rows with these keys, and returns them. None are left unless `room` is zero afterwards.

@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the totals of the cluster and the sums of usage up to date.
 
-use super::{grants, hold, kept_index, usage};
+use super::{grants, hold, kept_index, past, usage};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
@@ -82,9 +82,10 @@ pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
     Ok(())
 }
 
-/// Counts `new` instead of the stored record.
+/// Counts `new` instead of the stored record, and keeps that for snapshots.
 fn recount(tx: &mut Transaction<'_>, id: InodeId, new: Option<&InodeRecord>) -> Result<(), StateError> {
     let old = INODES.get(&tx.state, id)?;
+    past::save_inode(tx, id, old.as_ref(), new)?;
     old.iter().for_each(|old| count(&mut tx.counters, old, u64::wrapping_sub));
     new.into_iter().for_each(|new| count(&mut tx.counters, new, u64::wrapping_add));
     let is_kept = |record: &InodeRecord| matches!(record.place, InodePlace::Kept(_));

@@ -2,15 +2,18 @@
 //!
 //! A blob records only the versions that use it. Which kind of keeper a version is follows from where its file is now.
 
+use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
 use super::requester::Requester;
 use super::trash::RemovalGrace;
 use super::{description, inodes};
 use crate::id::{BlobNumber, InodeId, Revision};
 use crate::meta::blob::uses::BlobUsers;
+use crate::meta::cluster::query;
 use crate::meta::record::{
-    BlobRecord, BlobState, InodeBody, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion, Retention,
-    TrashKey, UploadRecord, VersionId, VersionLayout, VersionRecord,
+    BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion, Retention, TrashKey,
+    UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
+use crate::meta::state::PAST_GIVEN_UP;
 use crate::meta::state::{BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{FileTarget, Keeper, KeeperId, KeeperKind, KeeperRole, ObjectLock, ObjectVersion, Right, Rights};
@@ -24,6 +27,8 @@ pub enum KeeperRecord {
     Old(InodeId, OldVersion),
     /// An open upload, and its blob.
     Upload(UploadRecord, BlobRecord),
+    /// A file in a snapshot.
+    Past(PastFile),
 }
 
 impl KeeperRecord {
@@ -46,7 +51,7 @@ impl KeeperRecord {
     /// Returns the version, unless this is an upload.
     pub fn version(&self) -> Option<&VersionRecord> {
         match self {
-            KeeperRecord::Current(_, file) => file.version(),
+            KeeperRecord::Current(_, file) | KeeperRecord::Past(PastFile { record: file, .. }) => file.version(),
             KeeperRecord::Old(_, old) => Some(&old.version),
             KeeperRecord::Upload(..) => None,
         }
@@ -55,10 +60,11 @@ impl KeeperRecord {
     /// Returns the number of copies that it asks for.
     pub fn copies(&self) -> u8 {
         match self {
-            KeeperRecord::Current(_, InodeRecord { body: InodeBody::File(_, redundancy), .. })
-            | KeeperRecord::Old(_, OldVersion { redundancy, .. })
+            KeeperRecord::Current(_, file) | KeeperRecord::Past(PastFile { record: file, .. }) => {
+                file.redundancy().map_or(0, |it| it.copies())
+            }
+            KeeperRecord::Old(_, OldVersion { redundancy, .. })
             | KeeperRecord::Upload(_, BlobRecord { redundancy, .. }) => redundancy.copies(),
-            KeeperRecord::Current(_, InodeRecord { body: InodeBody::Directory(_), .. }) => 0,
         }
     }
 
@@ -66,6 +72,7 @@ impl KeeperRecord {
     pub fn target(&self) -> Option<FileTarget> {
         match self {
             KeeperRecord::Current(inode, _) => Some(FileTarget::Inode(*inode)),
+            KeeperRecord::Past(file) => Some(FileTarget::Revision(file.revision())),
             KeeperRecord::Old(inode, old) => {
                 Some(FileTarget::Revision(Revision { inode: *inode, commit: old.version.commit }))
             }
@@ -89,6 +96,9 @@ impl FoundKeeper {
         let record = match id {
             KeeperId::Version(inode, created) | KeeperId::Displaced(inode, created) => {
                 KeeperRecord::of_version(view, VersionId { inode, created })?
+            }
+            KeeperId::Snapshot(inode, commit) => {
+                PastFile::of_revision(view, Revision { inode: inode.in_snapshots(), commit })?.map(KeeperRecord::Past)
             }
             KeeperId::Upload(number) => {
                 let Some(blob) = BLOBS.get(view, number)? else { return Ok(None) };
@@ -115,6 +125,7 @@ impl FoundKeeper {
         let mut kept = None;
         let role = match &record {
             KeeperRecord::Upload(..) => Some(KeeperRole::Upload),
+            KeeperRecord::Past(_) => Some(KeeperRole::Snapshot),
             KeeperRecord::Old(_, old) => removed(old.trash),
             KeeperRecord::Current(inode, file) => match &file.place {
                 InodePlace::Root | InodePlace::Linked { .. } => Some(KeeperRole::File),
@@ -139,13 +150,16 @@ impl FoundKeeper {
     /// Returns true if an administrator has given it up.
     pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
         let Some(version) = self.record.version() else { return Ok(false) };
+        if let KeeperRecord::Past(file) = &self.record {
+            return PAST_GIVEN_UP.contains(view, (file.snapshot.root, version.created));
+        }
         let can_be = match self.role.kind() {
             // Without a lock it went to the trash. So it was restored since, and counts again.
             KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part => {
                 version.object.as_ref().is_some_and(|object| object.lock != ObjectLock::default())
             }
             KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced => true,
-            KeeperKind::Upload => false,
+            KeeperKind::Upload | KeeperKind::Snapshot => false,
         };
         Ok(can_be && GIVEN_UP.contains(view, version.created)?)
     }
@@ -158,6 +172,7 @@ impl FoundKeeper {
                 let now = inodes::get(view, *inode)?.map(|file| requester.at_first_name(view, *inode, &file));
                 Ok(now.unwrap_or(Ok(Rights::ALL))? & requester.on_old_version(view, old)?)
             }
+            KeeperRecord::Past(file) => file.rights(view, requester),
             KeeperRecord::Upload(upload, _) => requester.below(view, &upload.marked),
         }
     }
@@ -166,6 +181,7 @@ impl FoundKeeper {
     pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
         let (inode, file) = match &self.record {
             KeeperRecord::Upload(upload, _) => return Ok(upload.name.clone()),
+            KeeperRecord::Past(file) => return file.name(view),
             KeeperRecord::Old(inode, old) => return description::name_of_old(view, *inode, old),
             KeeperRecord::Current(inode, file) => (*inode, file),
         };
@@ -185,7 +201,9 @@ impl FoundKeeper {
     pub fn describe(&self, view: &dyn StateReader, requester: &Requester) -> Result<Keeper, StateError> {
         let name = match self.id {
             _ if self.rights(view, requester)?.has(Right::List) => self.name(view)?,
-            KeeperId::Version(inode, _) | KeeperId::Displaced(inode, _) => FileName::of_nameless(inode),
+            KeeperId::Version(inode, _) | KeeperId::Displaced(inode, _) | KeeperId::Snapshot(inode, _) => {
+                FileName::of_nameless(inode)
+            }
             KeeperId::Upload(blob) => FileName::of_upload(blob),
         };
         Ok(Keeper { name, role: self.role, id: self.id })
@@ -193,6 +211,9 @@ impl FoundKeeper {
 
     /// Returns true if it keeps this blob.
     pub fn keeps(&self, view: &dyn StateReader, blob: BlobNumber) -> Result<bool, StateError> {
+        if let KeeperRecord::Past(file) = &self.record {
+            return file.keeps(view, blob);
+        }
         let Some(version) = self.record.version() else { return Ok(self.id == KeeperId::Upload(blob)) };
         let is_displaced = matches!(self.id, KeeperId::Displaced(..));
         Ok(match version.layout {
@@ -219,11 +240,21 @@ pub struct BlobKeepers {
     blob: BlobNumber,
     is_open: bool,
     users: BlobUsers,
+    /// The first files that have the blob in live extents, which snapshots may read.
+    edited: Vec<InodeId>,
+    /// The remaining files in snapshots. They are read after all users.
+    past: Option<std::vec::IntoIter<PastFile>>,
 }
 
 impl BlobKeepers {
     pub fn of(blob: BlobNumber, record: &BlobRecord) -> BlobKeepers {
-        BlobKeepers { blob, is_open: matches!(record.state, BlobState::Open(_)), users: BlobUsers::of(blob, record) }
+        BlobKeepers {
+            blob,
+            is_open: matches!(record.state, BlobState::Open(_)),
+            users: BlobUsers::of(blob, record),
+            edited: Vec::new(),
+            past: None,
+        }
     }
 
     pub fn next(&mut self, view: &dyn StateReader, grace: &RemovalGrace) -> Result<Option<FoundKeeper>, StateError> {
@@ -234,11 +265,22 @@ impl BlobKeepers {
             let record = KeeperRecord::of_user(view, user)?;
             let has_extents = record.version().is_some_and(|it| matches!(it.layout, VersionLayout::Extents(_)));
             let is_displaced = has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|it| it.current == 0);
+            self.edited.extend((has_extents && self.edited.len() < PAST_USES_READ_MAX).then_some(inode));
             let id = if is_displaced { KeeperId::Displaced(inode, created) } else { KeeperId::Version(inode, created) };
             if let Some(found) = FoundKeeper::classify(view, grace, id, record)? {
                 return Ok(Some(found));
             }
         }
-        Ok(None)
+        if self.past.is_none() && *query::counters(view)?.snapshot_roots > 0 {
+            self.past = Some(past_file::keepers_of(view, self.blob, &self.edited)?.into_iter());
+        }
+        Ok(self.past.as_mut().and_then(Iterator::next).map(FoundKeeper::from))
+    }
+}
+
+impl From<PastFile> for FoundKeeper {
+    fn from(file: PastFile) -> FoundKeeper {
+        let id = KeeperId::Snapshot(file.inode, file.snapshot.number);
+        FoundKeeper { id, role: KeeperRole::Snapshot, record: KeeperRecord::Past(file), kept: None }
     }
 }

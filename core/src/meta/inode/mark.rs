@@ -1,6 +1,7 @@
 //! Marks directories, and finds the marked directories above an inode. Each walk reads one inode per level.
 
 use super::inodes;
+use super::past;
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{InodeBody, InodePlace, InodeRecord, MarkedDirectories, Marks};
@@ -52,12 +53,15 @@ pub fn check_same(view: &dyn StateReader, first: InodeId, second: InodeId) -> Re
 }
 
 /// Fails with [`Refusal::CrossesMark`] if a move from one directory to another could put the names of one file below different
-/// marked directories. The files below a marked directory keep that one.
+/// marked directories. The files below a marked directory keep that one. Also fails if a directory would enter or leave a root of snapshots.
 pub fn check_move(view: &dyn StateReader, id: InodeId, from: InodeId, to: InodeId) -> Result<(), MetadataError> {
     if from == to {
         return Ok(());
     }
     let record = inodes::referred(view, id)?;
+    if record.directory().is_some() && past::find_roots(view, from)? != past::find_roots(view, to)? {
+        return Err(Refusal::CrossesMark.into());
+    }
     let has_linked = match record.body {
         InodeBody::File(..) => record.links() > 1,
         InodeBody::Directory(state) => !state.marks.any() && USAGE.get(view, id)?.is_some_and(|usage| usage.linked > 0),

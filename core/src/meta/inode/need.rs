@@ -5,8 +5,10 @@
 //! drain. An upload still needs the write quorum for its commit.
 
 use super::keeper::{BlobKeepers, FoundKeeper, KeeperRecord};
+use super::past_file::{self, PAST_USES_READ_MAX};
 use super::trash::RemovalGrace;
 use crate::id::BlobNumber;
+use crate::id::InodeId;
 use crate::meta::blob::uses::{self, BlobUsers};
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, VersionId};
@@ -52,7 +54,7 @@ impl FoundKeeper {
         }
         Ok(match self.role.kind() {
             KeeperKind::File | KeeperKind::OlderVersion => Demand::AllCopies,
-            KeeperKind::Part | KeeperKind::Held => Demand::Alarm,
+            KeeperKind::Part | KeeperKind::Held | KeeperKind::Snapshot => Demand::Alarm,
             KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => Demand::Quiet,
         })
     }
@@ -126,7 +128,7 @@ impl BlobNeeds {
     }
 }
 
-/// Returns the most copies that a version asks for that uses a blob, or zero without any. Leaves out the versions for which
+/// Returns the most copies that a version asks for that uses a blob, or zero without any. Snapshots count too. Leaves out the versions for which
 /// `counts` is false, and stops at `enough`.
 pub fn asked_copies(
     view: &dyn StateReader,
@@ -135,6 +137,7 @@ pub fn asked_copies(
     counts: impl Fn(VersionId) -> bool,
 ) -> Result<u8, StateError> {
     let (mut copies, mut users, mut count) = (0, BlobUsers::of(number, record), 0);
+    let mut files = Vec::new();
     while copies < enough
         && let Some(user) = users.next(view)?
     {
@@ -142,9 +145,17 @@ pub fn asked_copies(
         if count == USERS_MAX {
             return Ok(copies.max(record.copies()));
         }
+        files.push(user.inode);
         if counts(user) {
             copies = copies.max(KeeperRecord::of_user(view, user)?.copies());
         }
+    }
+    if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
+        if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len() == PAST_USES_READ_MAX {
+            return Ok(copies.max(record.copies()));
+        }
+        let past = past_file::keepers_of(view, number, &files)?.into_iter().filter_map(|file| file.record.redundancy());
+        copies = past.fold(copies, |most, redundancy| most.max(redundancy.copies()));
     }
     Ok(copies)
 }

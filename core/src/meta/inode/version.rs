@@ -1,5 +1,7 @@
 //! Sets the version of a file, and finds the version that has a revision.
 
+use super::past_file::PastFile;
+use super::past_view::Snapshot;
 use super::{description, inodes, mark, trash};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, Revision};
@@ -20,6 +22,8 @@ pub struct FoundVersion {
     pub redundancy: Redundancy,
     /// The first commit that the revision lacks; absent if it is the last revision of the version.
     pub undone: Option<CommitNumber>,
+    /// The snapshot whose extents it has; absent for the live ones.
+    pub snapshot: Option<Snapshot>,
 }
 
 /// Makes `version` the current one of a file, and returns the body for its record. Nothing else sets a version. `old` is the
@@ -66,14 +70,26 @@ pub fn find(
     now: Option<ClusterTime>,
     revision @ Revision { inode, commit }: Revision,
 ) -> Result<Option<FoundVersion>, StateError> {
+    if let Some(PastFile { snapshot, record, .. }) = PastFile::of_revision(view, revision)?
+        && let InodeBody::File(version, redundancy) = record.body
+    {
+        return Ok(Some(FoundVersion { version, redundancy, undone: None, snapshot: Some(snapshot) }));
+    }
     let current = match inodes::usable(view, now, inode)?.map(|record| record.body) {
-        Some(InodeBody::File(version, redundancy)) => Some(FoundVersion { version, redundancy, undone: None }),
+        Some(InodeBody::File(version, redundancy)) => {
+            Some(FoundVersion { version, redundancy, undone: None, snapshot: None })
+        }
         _ => None,
     };
     if current.as_ref().is_some_and(|current| current.version.commit == commit) {
         return Ok(current);
     }
-    let of_old = |old: OldVersion| FoundVersion { version: old.version, redundancy: old.redundancy, undone: None };
+    let of_old = |old: OldVersion| FoundVersion {
+        version: old.version,
+        redundancy: old.redundancy,
+        undone: None,
+        snapshot: None,
+    };
     if let Some(old) = find_old(view, now, revision)? {
         return Ok(Some(of_old(old)));
     }

@@ -24,6 +24,8 @@ pub fn page(view: &dyn StateReader, keeper: &FoundKeeper, after: Option<BlobNumb
     let (None, Some(version)) = (whole(keeper), keeper.record.version()) else {
         return Ok(KeptBlobs { blobs: Vec::from_iter(whole(keeper)), next: None });
     };
+    let past = if let KeeperRecord::Past(file) = &keeper.record { Some(file.view(view)) } else { None };
+    let view = past.as_ref().map_or(view, |past| past);
     let key = |blob| (version.created, blob);
     let shares = SHARES.range(key(BlobNumber(0))..=key(BlobNumber(u64::MAX)));
     let shares = shares.after_key(after.map(key)).rows(view, LIST_PAGE_MAX)?;

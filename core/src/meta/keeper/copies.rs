@@ -38,7 +38,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetKeeperCopies) -> Result<Change
             tx.put(OLD_VERSIONS, (inode, version.created), &OldVersion { redundancy, ..old });
             inode
         }
-        KeeperRecord::Upload(..) => return Err(Refusal::NotFound.into()),
+        KeeperRecord::Upload(..) | KeeperRecord::Past(_) => return Err(Refusal::NotFound.into()),
     };
     let mut room = REPLICATED_GROUPS_MAX;
     for blob in blobs {

@@ -10,6 +10,7 @@ use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, retention};
 use crate::meta::record::KeptAs;
 use crate::meta::replica::group_facts;
+use crate::meta::state::PAST_GIVEN_UP;
 use crate::meta::state::{GIVEN_UP, PARTS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{removal, versioning};
@@ -89,6 +90,13 @@ fn remove(tx: &mut Transaction<'_>, keeper: &FoundKeeper, name: FileName) -> Res
         KeeperRole::Upload => {
             let KeeperId::Upload(blob) = keeper.id else { return Err(Refusal::NotFound.into()) };
             upload::abort(tx, &AbortUpload { blob, nonce: None }).map(|_| KeeperFate::Discarded)
+        }
+        KeeperRole::Snapshot => {
+            let (KeeperRecord::Past(file), Some(version)) = (&keeper.record, keeper.record.version()) else {
+                return Err(Refusal::NotFound.into());
+            };
+            tx.put(PAST_GIVEN_UP, (file.snapshot.root, version.created), &());
+            Ok(KeeperFate::InSnapshot)
         }
         KeeperRole::Held(_) | KeeperRole::Trash | KeeperRole::Displaced => Ok(KeeperFate::Expires),
     }

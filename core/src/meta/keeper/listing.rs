@@ -6,15 +6,21 @@ use super::blobs;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::cluster::query;
+use crate::meta::inode::description;
 use crate::meta::inode::inodes;
 use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
+use crate::meta::inode::past_file::{self, PastFile};
+use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::record::PastKey;
 use crate::meta::record::{InodePlace, KeptAs, KeptItem, Retention, TrashItem, TrashKey};
+use crate::meta::state::PAST;
 use crate::meta::state::{BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH};
 use crate::meta::table::{Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table};
 use crate::meta::tree::path;
 use crate::model::{Keeper, KeeperId, KeeperKind, MultipartId, Right};
+use crate::name::FileName;
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
@@ -46,6 +52,7 @@ pub fn list(
         KeeperKind::Trash => page.trash()?,
         KeeperKind::Displaced => page.displaced()?,
         KeeperKind::Upload => page.uploads()?,
+        KeeperKind::Snapshot => page.snapshots()?,
     }
     Ok(KeeperPage { keepers: page.keepers, next: page.is_full.then_some(page.position) })
 }
@@ -146,6 +153,31 @@ impl Listing<'_> {
         Ok(())
     }
 
+    /// Files that still have the same bytes under a name are left out, because the listing of names covers them.
+    fn snapshots(&mut self) -> Result<(), StateError> {
+        let mut rows = self.scan(PAST, (PastKey::Inode(InodeId(0)), InodeId(0), CommitNumber(0)));
+        while let Some((row @ (PastKey::Inode(inode), root, number), past)) = self.next(&mut rows)? {
+            let snapshot =
+                past_file::covered_by(self.view, Snapshot { root, number })?.filter(|_| past.value.is_some());
+            let file = snapshot.map(|snapshot| PastFile::read(self.view, snapshot, inode)).transpose()?.flatten();
+            let live = inodes::get(self.view, inode)?.filter(|live| live.links() > 0);
+            let differs = |file: &PastFile| {
+                file.record.version().is_some_and(|then| live.as_ref().and_then(|it| it.version()) != Some(then))
+            };
+            if self.add(self.visible(file.filter(differs).map(FoundKeeper::from))?)? {
+                self.position.row = PAST.encode(&row);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a keeper has one of the selected names. A file in a snapshot also counts under the name that it had.
+    fn is_selected(&self, found: &FoundKeeper, name: &FileName) -> Result<bool, StateError> {
+        let KeeperRecord::Past(file) = &found.record else { return Ok(self.names.has(name.as_bytes())) };
+        let former = description::name_of(&file.view(self.view), file.inode, &file.record)?;
+        Ok(self.names.has(name.as_bytes()) || self.names.has(former.as_bytes()))
+    }
+
     /// Returns the keys in buckets that can have the names, or `None` if there are none.
     fn keys(&self) -> Result<Option<SelectedKeys>, StateError> {
         let KeeperNames { prefix, is_whole } = self.names;
@@ -208,7 +240,7 @@ impl Listing<'_> {
                 return Ok(false);
             }
             let name = found.name(self.view)?;
-            if self.names.has(name.as_bytes()) {
+            if self.is_selected(&found, &name)? {
                 let (blob, is_displaced) = (blobs::whole(&found), matches!(found.id, KeeperId::Displaced(..)));
                 let totals = found.record.version().filter(|_| !is_displaced).map(|version| version.totals());
                 listed = Some(ListedKeeper {
@@ -231,7 +263,7 @@ impl Listing<'_> {
 pub fn is_open_to(keeper: &FoundKeeper, requester: &Requester) -> bool {
     match &keeper.record {
         KeeperRecord::Upload(upload, _) => requester.is_privileged || upload.user == requester.user,
-        KeeperRecord::Current(..) | KeeperRecord::Old(..) => true,
+        KeeperRecord::Current(..) | KeeperRecord::Old(..) | KeeperRecord::Past(_) => true,
     }
 }
 

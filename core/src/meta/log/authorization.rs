@@ -32,6 +32,8 @@ impl Command {
             | Command::ForgetSessions(_)
             | Command::TakeClaims(_)
             | Command::ExpireSession(_)
+            | Command::SetSnapshotSchedule(_)
+            | Command::RunSchedule(_)
             | Command::ExpireObjects(_)
             | Command::ImportKeySecret(_)
             | Command::SetBucketLimit(_)
@@ -80,6 +82,9 @@ impl Command {
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),
             Command::ResumeSession(request) => access.may_resume(request),
+            Command::PrepareSnapshots(request) => access.may_take_snapshots(&request.directory),
+            Command::CreateSnapshot(request) => access.may_take_snapshots(&request.directory),
+            Command::ChangeSnapshot(request) => access.may_change_snapshot(request),
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => access.may_add_key(&add.record.info),

@@ -10,6 +10,7 @@
 
 use crate::format::{Behaviour, FormatLevel};
 use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
+use crate::limit::SNAPSHOT_ROWS_PER_ENTRY_MAX;
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::{bucket, bucket_setting, credential, grant, key, lost_claim, user};
@@ -43,6 +44,8 @@ use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::UncountCopies;
 use crate::meta::replica::{receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
+use crate::meta::snapshot::schedule::RunSchedule;
+use crate::meta::snapshot::{catalog, root, schedule};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
@@ -60,6 +63,9 @@ use crate::model::{
     RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes,
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
+};
+use crate::model::{
+    ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule, SnapshotInfo,
 };
 use crate::model::{
     ChangeUser, ChangedUser, DescribeHost, ExpireSession, ForgetSessions, ResumeSession, SetBucketOwner, SetUpUser,
@@ -228,6 +234,11 @@ commands! {
     repeatable ExpireSession   => Option<String>,  expired::expire;
     repeatable ForgetSessions  => (),              expired::forget_listed;
     repeatable ResumeSession   => (),              expired::resume;
+    repeatable PrepareSnapshots => RootReadiness,  root::prepare;
+    once       CreateSnapshot  => SnapshotInfo,    catalog::create;
+    once       ChangeSnapshot  => (),              catalog::change;
+    once       SetSnapshotSchedule => (),          schedule::set;
+    repeatable RunSchedule     => (),              schedule::run;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -276,6 +287,7 @@ impl Command {
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            Command::PrepareSnapshots(_) | Command::ChangeSnapshot(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::ForgetSessions(_) => CLAIMED_FILES_MAX as usize,
@@ -340,6 +352,17 @@ impl fmt::Display for Command {
                 None => write!(f, "release inode {inode} for session {session} ({number})"),
             },
             Command::TakeClaims(TakeClaims { claims }) => write!(f, "take up to {} claims away", claims.len()),
+            Command::PrepareSnapshots(request) => write!(f, "prepare {} for snapshots", request.directory),
+            Command::CreateSnapshot(CreateSnapshot { directory, name }) => {
+                write!(f, "take the snapshot {name:?} of {directory}")
+            }
+            Command::ChangeSnapshot(ChangeSnapshot { directory, name, action }) => {
+                write!(f, "change the snapshot {name:?} of {directory}: {action:?}")
+            }
+            Command::SetSnapshotSchedule(SetSnapshotSchedule { directory, schedule }) => {
+                write!(f, "set the schedule of {directory} to {schedule}")
+            }
+            Command::RunSchedule(RunSchedule { root }) => write!(f, "run the schedule of directory {root}"),
             Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
             Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
             Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),

@@ -99,6 +99,7 @@ impl Command {
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
             | Command::ResumeSession(_) => false,
+            Command::CreateSnapshot(_) | Command::ChangeSnapshot(_) | Command::SetSnapshotSchedule(_) => false,
             Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => false,
             Command::Initialise(_)
             | Command::Tick(_)
@@ -132,6 +133,8 @@ impl Command {
             | Command::OpenSession(_)
             | Command::EndSession(_)
             | Command::ExpireSession(_)
+            | Command::PrepareSnapshots(_)
+            | Command::RunSchedule(_)
             | Command::SetClaim(_)
             | Command::AbortUpload(_)
             | Command::ForgetSessions(_)

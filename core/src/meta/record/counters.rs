@@ -1,5 +1,6 @@
 //! Counters and totals of the whole cluster, in one record.
 
+use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
 use crate::position::LogPosition;
 use crate::quorum::Topology;
@@ -71,6 +72,8 @@ pub struct Counters {
     pub losses: u64,
     /// Blob numbers that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
+    /// Number of directories with snapshots. While there is none, no write has to look for one.
+    pub snapshot_roots: Added<2, u64>,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -128,6 +131,7 @@ impl Default for Counters {
             freed_bytes: 0,
             losses: 0,
             reserved: Vec::new(),
+            snapshot_roots: Added::default(),
         }
     }
 }

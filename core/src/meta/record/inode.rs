@@ -116,6 +116,11 @@ impl InodeRecord {
         if let InodeBody::File(version, _) = &self.body { Some(version) } else { None }
     }
 
+    /// Returns the redundancy that a file asks for, or `None` for a directory.
+    pub fn redundancy(&self) -> Option<Redundancy> {
+        if let InodeBody::File(_, redundancy) = self.body { Some(redundancy) } else { None }
+    }
+
     /// Returns the size of the blobs that a file uses, in bytes. Zero for a directory.
     pub fn stored_bytes(&self) -> u64 {
         self.version().map_or(0, |version| version.totals().stored_bytes)

@@ -1,4 +1,4 @@
-//! Marks. A bucket, or a directory with grants or a quota, is *marked*: it is a boundary for rights and usage, and never
+//! Marks. A bucket, or a directory with grants, a quota or snapshots, is *marked*: it is a boundary for rights and usage, and never
 //! disappears by itself.
 
 use crate::format::Added;
@@ -16,6 +16,8 @@ pub struct Marks {
     pub is_bucket: bool,
     /// True if it counts against the quota of a user.
     pub has_account: Added<2, bool>,
+    /// True if it has a [`RootRecord`](super::RootRecord).
+    pub has_snapshots: Added<2, bool>,
 }
 
 /// The marked directories above a place in the tree, nearest first.

@@ -13,13 +13,13 @@ use crate::meta::record::{
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
-use crate::meta::record::{ExpiredLocks, ExpiredSession};
+use crate::meta::record::{ExpiredLocks, ExpiredSession, PastKey, PastRow, RootRecord};
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
-use crate::model::HostDescription;
 use crate::model::{
     BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
     Revoked, Rights,
 };
+use crate::model::{HostDescription, SnapshotInfo};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
@@ -250,6 +250,24 @@ tables! {
     0x44 EXPIRED_SESSIONS: Table<SessionId, ExpiredSession> => ExpiredSession;
     /// Their locks, on the files that no other session has locked since.
     0x45 EXPIRED_LOCKS: Table<(InodeId, SessionId), ExpiredLocks> => ExpiredLocks;
+    /// The directories with snapshots.
+    0x90 ROOTS: Table<InodeId, RootRecord> => Root;
+    /// The snapshots, by their numbers.
+    0x91 SNAPSHOTS: Table<CommitNumber, SnapshotInfo> => Snapshot;
+    /// The same by root and name.
+    0x92 SNAPSHOT_NAMES: Table<(InodeId, String), CommitNumber> => SnapshotName;
+    /// The snapshots that are deleted and still have past rows, by root.
+    0x93 DELETED_SNAPSHOTS: Table<(InodeId, CommitNumber), ()> => DeletedSnapshot;
+    /// The past rows, by root and by the newest snapshot that has their value.
+    0x94 PAST: Table<(PastKey, InodeId, CommitNumber), PastRow> => Past;
+    /// The same, first by root and snapshot.
+    0x95 PAST_BY: Table<(InodeId, CommitNumber, PastKey), ()> => PastBy;
+    /// The past rows that keep a blob: by root, file and snapshot.
+    0x96 PAST_USES: Table<(BlobNumber, InodeId, InodeId, CommitNumber), ()> => PastUse;
+    /// The size of the blobs that past rows of each root keep and no version uses, in bytes, unless that is zero.
+    0x97 PAST_BYTES: Table<InodeId, u64> => PastBytes;
+    /// The versions in the snapshots of a root that an administrator has given up.
+    0x98 PAST_GIVEN_UP: Table<(InodeId, CommitNumber), ()> => PastGivenUp;
 }
 
 macro_rules! versions {
@@ -273,7 +291,7 @@ versions! {
     ClusterRecord: 2;
     ClusterTime: 1;
     CommitNumber: 1;
-    Counters: 5;
+    Counters: 5, 6 at SECOND;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
@@ -302,6 +320,7 @@ versions! {
     OldVersion: 2, 3 at SECOND;
     OriginRecord: 1;
     PartInfo: 1;
+    PastRow: 1;
     Quota: 1;
     ReceiptRecord: 1;
     RecoveryRecord: 1;
@@ -310,9 +329,11 @@ versions! {
     RequestRecord: 2, 3 at SECOND;
     Revoked: 1;
     Rights: 1;
+    RootRecord: 1;
     SecretRecord: 3;
     SessionRecord: 2;
     SettingsRecord: 1;
+    SnapshotInfo: 1;
     TrashKey: 1;
     TrashRecord: 2;
     TreeUsage: 1, 2 at SECOND;

@@ -8,6 +8,7 @@ use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateO
 use crate::model::CredentialId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
+use std::collections::BTreeMap;
 
 /// A transaction on the metadata state: the state with uncommitted changes, and the counters.
 #[derive(Clone)]
@@ -22,6 +23,8 @@ pub struct Transaction<'v> {
     pub request: RequestOrigin,
     /// The changes of usage that are not in `state` yet.
     pub usage: UsageChanges,
+    /// The roots of snapshots at and above the directories for which they were looked up.
+    pub roots_above: BTreeMap<InodeId, Vec<InodeId>>,
     /// The counters before the transaction.
     stored: Counters,
 }
@@ -60,6 +63,7 @@ impl<'v> Transaction<'v> {
             counters: stored.clone(),
             request: RequestOrigin::default(),
             usage: UsageChanges::default(),
+            roots_above: BTreeMap::new(),
             stored,
         })
     }

@@ -54,3 +54,9 @@ impl From<DamagedRecord> for MetadataError {
         MetadataError::State(damaged.into())
     }
 }
+
+impl From<crate::model::SnapshotRefusal> for MetadataError {
+    fn from(refusal: crate::model::SnapshotRefusal) -> MetadataError {
+        Refusal::from(refusal).into()
+    }
+}

@@ -245,7 +245,8 @@ impl Machine {
 
     /// Locates a blob for a reader of a file.
     pub fn locate_in(&self, inode: InodeId, blob: BlobNumber) -> Result<Vec<GroupLocations>, Refusal> {
-        query(locate(&self.state, &LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 }))
+        let request = LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 };
+        query(if inode.is_in_snapshots() { self.access().locate(&request) } else { locate(&self.state, &request) })
     }
 
     /// Locates a blob for a reader of its first user.

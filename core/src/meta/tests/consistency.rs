@@ -2,6 +2,7 @@
 
 mod access;
 mod object;
+mod snapshot;
 mod usage;
 mod version;
 
@@ -43,6 +44,7 @@ struct Tables {
     sessions: BTreeMap<SessionId, SessionRecord>,
     claims: BTreeMap<InodeId, FileClaims>,
     claimed_by: BTreeSet<(SessionId, InodeId)>,
+    past_blobs: BTreeSet<BlobNumber>,
     lost_claims: BTreeSet<(SessionId, InodeId)>,
     sums: usage::Sums,
     quotas: BTreeMap<InodeId, Quota>,
@@ -63,6 +65,7 @@ pub fn check(state: &Memory) {
     tables.check_usage();
     tables.check_sessions();
     access::check(state);
+    snapshot::check(state);
     tables.check_requests(state);
     assert_eq!(unindexed_groups(state, &tables.groups).unwrap(), []);
 }
@@ -104,6 +107,7 @@ impl Tables {
                     all.indexed.insert(group);
                 }
                 StateRecord::Request(request, record) => all.requests.extend([(request, record.at)]),
+                StateRecord::PastUse((blob, ..), ()) => all.past_blobs.extend([blob]),
                 StateRecord::Session(id, record) => all.sessions.extend([(id, record)]),
                 StateRecord::Claims(inode, claims) => all.claims.extend([(inode, claims)]),
                 StateRecord::ClaimedBy(key, ()) => all.claimed_by.extend([key]),

@@ -2,6 +2,7 @@
 
 use super::path;
 use crate::id::Revision;
+use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{description, facts, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
@@ -34,6 +35,10 @@ pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, Met
 
 /// Only the last revision of a version has a known size.
 fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<FileInfo>, MetadataError> {
+    if let Some(file) = PastFile::of_revision(view, revision)? {
+        let name = file.name(view)?;
+        return Ok(if let ListEntry::File(info) = file.entry(name) { Some(info) } else { None });
+    }
     if let Some(ListEntry::File(info)) = find_entry(view, &FileTarget::Inode(revision.inode))?
         && info.revision() == revision
     {

@@ -8,8 +8,9 @@ use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::facts::{Facts, Origin};
 use crate::meta::inode::inodes;
+use crate::meta::inode::past;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
-use crate::meta::state::{ENTRIES, INODES, Transaction};
+use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{FilePath, Parents};
 use crate::refusal::Refusal;
@@ -59,7 +60,8 @@ fn insert(
     parents: Parents,
 ) -> Result<(), MetadataError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
-    tx.put(ENTRIES, path::entry_key(link.directory, &link.component, is_directory), &target);
+    path::check_writable(&tx.state, link.directory, &link.component)?;
+    past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), Some(target))?;
     let mut counted = Some(count(tx, link.directory, (1, is_directory.into()), parents)?);
     let DirectoryState { longest, mut deepest, .. } = moved.unwrap_or_default();
     let (mut next, mut below) = (Some(link.clone()), usize::from(longest));
@@ -82,7 +84,7 @@ fn insert(
 /// Removes an entry. The caller writes its inode.
 pub fn remove(tx: &mut Transaction<'_>, link: &Link, target: EntryTarget, parents: Parents) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
-    tx.delete(ENTRIES, path::entry_key(link.directory, &link.component, is_directory));
+    past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), None)?;
     former_name::remember(tx, link);
     count(tx, link.directory, (-1, -i64::from(is_directory)), parents).map(drop)
 }

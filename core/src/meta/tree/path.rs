@@ -2,11 +2,13 @@
 
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
+use crate::meta::inode::past;
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::model::{FilePath, FileTarget};
+use crate::model::{SNAPSHOTS_DIRECTORY, SnapshotRefusal};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
@@ -80,7 +82,13 @@ pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), Metadat
     }
 }
 
-/// Returns what exists under a name.
+/// Fails if a name in a directory is the one under which its snapshots are read.
+pub fn check_writable(view: &dyn StateReader, directory: InodeId, component: &[u8]) -> Result<(), MetadataError> {
+    let is_reserved = component == SNAPSHOTS_DIRECTORY.as_bytes() && past::is_root(&inodes::referred(view, directory)?);
+    if is_reserved { Err(SnapshotRefusal::ReadOnly.into()) } else { Ok(()) }
+}
+
+/// Returns what exists under a name. Fails for a name in a snapshot.
 pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, MetadataError> {
     check_start(view, path.start)?;
     let (mut components, mut directory) = (path.name.components(), path.start);
@@ -89,7 +97,7 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
         match directory_in(view, directory, component)? {
             Some(inner) => directory = inner,
             None if child(view, directory, component, false)?.is_some() => return Ok(NameLookup::BelowFile),
-            None => return Ok(NameLookup::Free(directory)),
+            None => return check_writable(view, directory, component).map(|()| NameLookup::Free(directory)),
         }
     }
     let component = path.name.base();
@@ -98,7 +106,7 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
             return Ok(NameLookup::Found(Link { directory, component: component.into() }, target));
         }
     }
-    Ok(NameLookup::Free(directory))
+    check_writable(view, directory, component).map(|()| NameLookup::Free(directory))
 }
 
 /// Returns what has a name. Fails with [`Refusal::NotFound`] if nothing has, or another inode than `expected`.

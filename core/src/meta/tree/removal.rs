@@ -9,6 +9,7 @@ use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
 use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::SnapshotRefusal;
 use crate::model::{BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -82,6 +83,7 @@ pub fn discard(
 ) -> Result<InodeRecord, MetadataError> {
     match record.directory() {
         Some(state) if state.marks.is_bucket => return Err(BucketRefusal::IsBucket.into()),
+        Some(state) if *state.marks.has_snapshots => return Err(SnapshotRefusal::IsRoot.into()),
         Some(state) if state.entries > 0 => return Err(Refusal::DirectoryNotEmpty.into()),
         _ => versioning::forget_version(&mut record),
     }

@@ -15,6 +15,8 @@
 //! whose chunks are deleted. After a purge, and when much displaced or aborted data is freed ([`freed::count_waste`]), the leader
 //! asks for this backup at once.
 //!
+//! The same entries handle the rows of deleted snapshots ([`deletion`]). No snapshot is ever deleted for space.
+//!
 //! After an upgrade from level 1, the same entries also index the older versions and parts ([`kept_index`]).
 //!
 //! Uploads that a recovery has closed are kept until an operator gives them up, because they may have been committed after
@@ -32,6 +34,7 @@ use crate::meta::commit::{multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{extent_removal, hold, inodes, kept_index, trash, version};
 use crate::meta::record::{InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord};
+use crate::meta::snapshot::deletion;
 use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
@@ -67,9 +70,10 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     let is_discarded = multipart::free_ended(tx)?;
     let is_purged = deleted::purge_excess(tx)?;
     let is_expired = expire_trash(tx, command.is_short)?;
+    let is_deleted = deletion::advance(tx)?;
     let is_cleared = freed::delete_groups(tx)?;
     let is_indexed = kept_index::catch_up(tx)?;
-    Ok(is_indexed || is_forgotten || is_closed || is_discarded || is_purged || is_expired || is_cleared)
+    Ok(is_indexed || is_deleted || is_forgotten || is_closed || is_discarded || is_purged || is_expired || is_cleared)
 }
 
 /// Returns true if [`ReclaimSpace`] has something to do at the cluster time `now`.

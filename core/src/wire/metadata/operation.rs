@@ -153,7 +153,7 @@ impl FileKind {
     pub fn of(keeper: &Keeper) -> (FileKind, FileName) {
         let name = keeper.name.clone();
         match keeper.role.kind() {
-            KeeperKind::File => (FileKind::Named, name),
+            KeeperKind::File | KeeperKind::Snapshot => (FileKind::Named, name),
             KeeperKind::Upload => (FileKind::Upload, name),
             KeeperKind::Trash | KeeperKind::Displaced => (FileKind::Removed, name),
             KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Held => {

@@ -110,11 +110,16 @@ fn check_changes(tables: &StateTables) -> Result<(), String> {
 pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
     for (blob, record) in &tables.blobs {
         match &record.state {
-            BlobState::Stored { first_user: None, .. } if tables.users(*blob).next().is_none() => {
+            BlobState::Stored { first_user: None, .. }
+                if tables.users(*blob).next().is_none() && !tables.is_in_snapshot(*blob) =>
+            {
                 return Err(format!("blob {blob} is stored, and has no user"));
             }
             BlobState::Stored { length, .. } => check_stored(tables, *blob, record.chunk_size, *length)?,
             BlobState::Open(open) => check_open(tables, *blob, open)?,
+            BlobState::Freed { .. } if tables.is_in_snapshot(*blob) => {
+                return Err(format!("blob {blob} is freed, and a snapshot has it"));
+            }
             BlobState::Abandoned | BlobState::Freed { .. } => {}
         }
     }

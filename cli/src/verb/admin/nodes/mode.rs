@@ -127,15 +127,7 @@ impl NodeArgs {
         if let Some(node) = &self.node {
             return Ok(vec![client.admin().storage_node(client.admin().resolve(node).await?).await?]);
         }
-        let fits = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
-        let mut nodes = client.admin().nodes().await?.storage;
-        nodes.retain(|info| fits(&self.host, &info.location.host) && fits(&self.zone, &info.location.zone));
-        if nodes.is_empty() {
-            let kind = if self.host.is_some() { "on this host" } else { "in this zone" };
-            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no storage node {kind}"))
-                .hint("`dfs-cli nodes` shows their locations"));
-        }
-        Ok(nodes)
+        client.admin().storage_nodes_at(self.host.as_deref(), self.zone.as_deref()).await
     }
 }
 
@@ -182,7 +174,10 @@ impl MaintenanceArgs {
                 self.excuse_gateways(client, Duration::ZERO).await?;
                 return activate(client, &names_of(&nodes)).await;
             }
-            self.begin(client, &ids_of(&nodes), &members).await?;
+            match self.force {
+                true => client.admin().force_maintenance(&ids_of(&nodes), &members, self.time).await?,
+                false => client.admin().begin_joint_maintenance(&ids_of(&nodes), &members, self.time).await?,
+            }
             for gateway in self.excuse_gateways(client, self.time).await? {
                 note(format_args!("{gateway} may be away for {} without an alarm", span(self.time)));
             }
@@ -217,20 +212,6 @@ impl MaintenanceArgs {
     async fn excuse_gateways(&self, client: &Client, time: Duration) -> Result<Vec<NodeName>, Failure> {
         let Some(host) = &self.target.host else { return Ok(Vec::new()) };
         Ok(client.admin().excuse_gateways(host, time).await?)
-    }
-
-    async fn begin(&self, client: &Client, nodes: &[NodeId], members: &BTreeSet<NodeId>) -> Result<(), Failure> {
-        if !self.force {
-            return Ok(client.admin().begin_joint_maintenance(nodes, members, self.time).await?);
-        }
-        let until = client.admin().status().await?.cluster_time.plus(self.time);
-        for node in nodes {
-            client.admin().set_node_mode(*node, NodeMode::Maintenance { until }).await?;
-        }
-        if !members.is_empty() {
-            client.admin().excuse_members(members.iter().copied(), until).await?;
-        }
-        Ok(())
     }
 }
 

@@ -41,7 +41,8 @@ impl Tables {
         for (number, blob) in &self.blobs {
             let BlobState::Stored { first_user, .. } = blob.state else { continue };
             recorded.extend(first_user.map(|user| (*number, user)));
-            assert!(uses.binary_search_by_key(number, |(used, _)| *used).is_ok(), "blob {number} should be freed");
+            let is_used = uses.binary_search_by_key(number, |(used, _)| *used).is_ok();
+            assert!(is_used || self.past_blobs.contains(number), "blob {number} should be freed");
         }
         recorded.sort();
         assert_eq!(recorded, uses);

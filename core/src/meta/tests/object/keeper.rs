@@ -53,6 +53,14 @@ impl Kept {
                 bucket.machine.send(punch(&file, 0..BYTES)).unwrap();
                 (KeeperRole::Displaced, file)
             }
+            KeeperKind::Snapshot => {
+                let (file, machine) = (file(&mut bucket), &mut bucket.machine);
+                let id = KeeperId::Snapshot(file.inode, machine.take("pics", "s").unwrap().number);
+                machine.remove("pics/d/a");
+                machine.expire_all();
+                let keeper = Keeper { name: name("pics/.snapshots/s/d/a"), role: KeeperRole::Snapshot, id };
+                return Kept { bucket, keeper, blob: file.blob.unwrap() };
+            }
             KeeperKind::Upload => {
                 let create = CreateBlob { size_hint: Some(BYTES), ..create_request(1, "pics/d/a") };
                 let blob = bucket.machine.create(create, &[1, 2, 3]).unwrap().blob;
@@ -126,7 +134,11 @@ fn why_and_fsck_name_every_keeper() {
         let kept = Kept::new(kind);
         assert_eq!(kept.keepers(), std::slice::from_ref(&kept.keeper));
         let raises_alarm = match kind {
-            KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Held => true,
+            KeeperKind::File
+            | KeeperKind::OlderVersion
+            | KeeperKind::Part
+            | KeeperKind::Held
+            | KeeperKind::Snapshot => true,
             KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => false,
         };
         let CountedCopies { totals, files, others, .. } = kept.count(None);
@@ -157,7 +169,9 @@ fn verify_finds_the_chunks_of_every_keeper() {
         let blobs = machine.access().list_kept_blobs(&ListKeptBlobs { keeper: keeper.id, after: None }).unwrap().blobs;
         assert_eq!(Vec::from_iter(blobs.iter().map(|it| (it.number, it.size))), [(blob, BYTES)]);
         let groups = match keeper.id.inode() {
-            Some(inode) => machine.locate_in(inode, blob),
+            Some(inode) => {
+                query(machine.access().locate(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }))
+            }
             None => query(machine.access().locate_open_blob(&LocateOpenBlob { blob, first: GroupIndex(0) })),
         };
         assert_eq!(groups.unwrap()[0].chunks.len(), 1);
@@ -218,9 +232,12 @@ fn every_keeper_follows_replication_or_goes_without_holding_up_a_drain() {
         kept.bucket.machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Draining }).unwrap();
         let lasts = match kind {
             KeeperKind::File | KeeperKind::OlderVersion => true,
-            KeeperKind::Part | KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => {
-                false
-            }
+            KeeperKind::Part
+            | KeeperKind::Held
+            | KeeperKind::Trash
+            | KeeperKind::Displaced
+            | KeeperKind::Upload
+            | KeeperKind::Snapshot => false,
         };
         assert_eq!(kept.need().1, if lasts { 4 } else { 3 }, "{kind:?}");
     }
@@ -269,6 +286,7 @@ fn every_keeper_can_be_given_up_if_it_is_lost() {
             KeeperKind::File | KeeperKind::OlderVersion => KeeperFate::Deleted,
             KeeperKind::Part | KeeperKind::Upload => KeeperFate::Discarded,
             KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced => KeeperFate::Expires,
+            KeeperKind::Snapshot => KeeperFate::InSnapshot,
         };
         assert_eq!(kept.give_up(&[3]), Ok(fate));
         let waits = [None, Some(NodeId(1))].map(|without| kept.count(without).totals.unavailable);
@@ -341,6 +359,7 @@ fn a_recovery_keeps_every_keeper_that_needs_no_client() {
             | KeeperKind::OlderVersion
             | KeeperKind::Part
             | KeeperKind::Trash
+            | KeeperKind::Snapshot
             | KeeperKind::Displaced => true,
             KeeperKind::Held | KeeperKind::Upload => false,
         };

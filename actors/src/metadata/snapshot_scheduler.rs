@@ -1,0 +1,68 @@
+//! `SnapshotScheduler`: takes and deletes the snapshots of schedules.
+//!
+//! On the leader, its task looks for due schedules in the local state. Each log entry checks its conditions again, so the actor owns
+//! nothing, and receives no messages. No other actor needs it, so it starts late in the supervision tree of a metadata node.
+
+use dfs_core::meta;
+use dfs_core::refusal::Refusal;
+use dfs_engine::raft::RaftHandle;
+use dfs_transport::world::{OwnedTask, Scope, WallClock};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The pause between two searches for due schedules.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// The [`SnapshotScheduler`] receives no messages.
+pub enum SchedulerMessage {}
+
+/// The actor that runs the schedules of snapshots.
+pub struct SnapshotScheduler;
+
+/// The arguments for starting a [`SnapshotScheduler`].
+#[derive(Clone)]
+pub struct ScheduleArguments {
+    /// Runs the task of this actor.
+    pub scope: Scope,
+    /// The Raft engine, which stores the schedules.
+    pub raft: RaftHandle,
+    /// Tells in which hour, day, week and month we are.
+    pub wall_clock: Arc<dyn WallClock>,
+}
+
+impl Actor for SnapshotScheduler {
+    type Msg = SchedulerMessage;
+    type State = OwnedTask<()>;
+    type Arguments = ScheduleArguments;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<SchedulerMessage>,
+        arguments: ScheduleArguments,
+    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
+        Ok(arguments.scope.clone().spawn(run_regularly(arguments)).owned())
+    }
+}
+
+async fn run_regularly(arguments: ScheduleArguments) {
+    loop {
+        sleep(PAUSE).await;
+        if arguments.raft.is_leader()
+            && let Err(refusal) = run_due(&arguments).await
+        {
+            // `status` reports a schedule that stays behind.
+            tracing::debug!(%refusal, "the schedules of snapshots were not run");
+        }
+    }
+}
+
+async fn run_due(ScheduleArguments { raft, wall_clock, .. }: &ScheduleArguments) -> Result<(), Refusal> {
+    raft.check_history()?;
+    let (now, wall) = (raft.cluster_time(), wall_clock.now());
+    for due in raft.read_local(move |view| meta::due_schedules(view, now, wall)).await? {
+        raft.write(due).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,253 @@
+//! `snapshot`: takes, schedules, lists, compares, restores and deletes snapshots.
+
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::name_argument::directory_name;
+use crate::command::remote_path::remote_path;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, print, print_lines, show};
+use crate::view::table::{Table, count};
+use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::report::moment::utc;
+use dfs_client::report::{DifferenceReport, SnapshotReport, SnapshotRootReport};
+use dfs_client::{Client, FileName, Rollback, RollbackRequest, World};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{Difference, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule};
+use std::cell::Cell;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli snapshot create projects before-upgrade
+  dfs-cli snapshot schedule home --hourly 24 --daily 7 --weekly 4 --monthly 12
+  dfs-cli snapshot list
+  dfs-cli snapshot diff projects before-upgrade
+  dfs-cli snapshot restore projects before-upgrade
+  dfs-cli snapshot delete projects before-upgrade
+
+Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory dfs:/. See docs/SNAPSHOTS.md.";
+
+/// A rollback reports its progress after this many names.
+const NAMES_PER_NOTE: u64 = 10_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct SnapshotArgs {
+    #[command(subcommand)]
+    verb: SnapshotVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum SnapshotVerb {
+    /// Take a snapshot of a directory, at once whatever its size
+    #[command(after_help = EXAMPLES)]
+    Create(NamedArgs),
+    /// Take snapshots regularly, and delete the oldest ones
+    #[command(after_help = EXAMPLES)]
+    Schedule(ScheduleArgs),
+    /// List the snapshots, and what they keep
+    #[command(after_help = EXAMPLES)]
+    List(ListArgs),
+    /// Show what has changed since a snapshot: + added, - removed, M modified, R renamed
+    #[command(after_help = EXAMPLES)]
+    Diff(DiffArgs),
+    /// Make a directory, or a part of it, what it was in a snapshot
+    #[command(after_help = EXAMPLES)]
+    Restore(RestoreArgs),
+    /// Delete a snapshot for good
+    #[command(after_help = EXAMPLES)]
+    Delete(NamedArgs),
+    /// Keep a snapshot until it is released
+    #[command(after_help = EXAMPLES)]
+    Hold(NamedArgs),
+    /// End the hold of a snapshot
+    #[command(after_help = EXAMPLES)]
+    Release(NamedArgs),
+}
+
+#[derive(Args, Debug)]
+struct NamedArgs {
+    /// Directory in the cluster
+    #[arg(value_parser = remote_path())]
+    directory: RemotePath,
+    /// Name of the snapshot
+    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("tiers").required(true).multiple(true).args(["hourly", "daily", "weekly", "monthly", "off"]))]
+struct ScheduleArgs {
+    /// Directory in the cluster
+    #[arg(value_parser = remote_path())]
+    directory: RemotePath,
+    /// Keep the first snapshot of each of the last N hours
+    #[arg(long, value_name = "N", default_value_t)]
+    hourly: u16,
+    /// The same for days, by UTC
+    #[arg(long, value_name = "N", default_value_t)]
+    daily: u16,
+    /// The same for weeks
+    #[arg(long, value_name = "N", default_value_t)]
+    weekly: u16,
+    /// The same for months
+    #[arg(long, value_name = "N", default_value_t)]
+    monthly: u16,
+    /// End the schedule; its snapshots stay
+    #[arg(long, conflicts_with_all = ["hourly", "daily", "weekly", "monthly"])]
+    off: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct ListArgs {
+    /// Only this directory, and those above it
+    #[arg(value_parser = remote_path())]
+    directory: Option<RemotePath>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct DiffArgs {
+    #[command(flatten)]
+    from: NamedArgs,
+    /// A later snapshot [default: the directory as it is now]
+    later: Option<String>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+struct RestoreArgs {
+    #[command(flatten)]
+    from: NamedArgs,
+    /// Only this file or directory, below DIRECTORY
+    #[arg(value_parser = directory_name())]
+    path: Option<FileName>,
+    /// Make a copy under this whole name instead
+    #[arg(long, value_name = "NAME", value_parser = directory_name(), conflicts_with = "dry_run")]
+    to: Option<FileName>,
+    /// Only show the changes that would be undone
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl SnapshotArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        use SnapshotVerb::{Create, Delete, Diff, Hold, List, Release, Restore, Schedule};
+        let (directory, cluster) = match &self.verb {
+            Create(it)
+            | Delete(it)
+            | Hold(it)
+            | Release(it)
+            | Diff(DiffArgs { from: it, .. })
+            | Restore(RestoreArgs { from: it, .. }) => (Some(&it.directory), &it.cluster),
+            Schedule(it) => (Some(&it.directory), &it.cluster),
+            List(it) => (it.directory.as_ref(), &it.cluster),
+        };
+        run_with_client(
+            |world| cluster.of(directory)?.client(world),
+            async |world, client| {
+                let snapshots = client.snapshots(directory.and_then(|path| path.name.clone()));
+                let change = async |name: &str, action| {
+                    snapshots.change(name, action).await.map(|()| SnapshotEvent::Changed(name.to_owned(), action))
+                };
+                let done = match &self.verb {
+                    Create(it) => SnapshotEvent::Created(snapshots.create(&it.name).await?.name),
+                    Delete(it) => change(&it.name, SnapshotAction::Delete).await?,
+                    Hold(it) => change(&it.name, SnapshotAction::Hold).await?,
+                    Release(it) => change(&it.name, SnapshotAction::Release).await?,
+                    &Schedule(ScheduleArgs { hourly, daily, weekly, monthly, .. }) => {
+                        let schedule = SnapshotSchedule { hourly, daily, weekly, monthly };
+                        snapshots.set_schedule(schedule).await.map(|()| SnapshotEvent::Scheduled(schedule))?
+                    }
+                    List(it) => return it.run(client).await,
+                    Diff(it) => {
+                        return print_differences(snapshots.diff(&it.from.name, it.later.as_deref()).await?, it.json);
+                    }
+                    Restore(it) => return it.run(world, client).await,
+                };
+                note(done);
+                Ok(())
+            },
+        )
+    }
+}
+
+impl ListArgs {
+    async fn run(&self, client: &Client) -> Result<(), Failure> {
+        let mut roots = client.tree().snapshot_roots().await?;
+        if let Some(path) = &self.directory {
+            path.select(client).await?;
+            roots.retain(|root| {
+                root.directory.is_empty() || path.prefix().starts_with(&[&root.directory[..], b"/"].concat())
+            });
+        }
+        if roots.is_empty() && !self.json {
+            note("there are no snapshots; see `dfs-cli snapshot --help`");
+        }
+        for root in roots {
+            let all = client.snapshots(FileName::new(root.directory.clone()).ok()).list().await?;
+            let mut table = Table::new(["SNAPSHOT", "TAKEN (UTC)", "BY", ">FILES", ">SIZE", "HELD"]);
+            for info @ SnapshotInfo { name, time, files, bytes, is_held, .. } in &all {
+                let by = SnapshotReport::from(info.clone()).by.unwrap_or("schedule".to_owned());
+                table.row([name, &utc(*time), &by, files, &ByteCount(*bytes), &if *is_held { "yes" } else { "-" }]);
+            }
+            let (name, kept) = (root.directory.or_root(), ByteCount(root.kept_bytes));
+            let text = || format!("{name}: only snapshots keep {kept}; schedule: {}\n{table}\n", root.schedule);
+            show(self.json, || SnapshotRootReport::new(&root, &all), text)?;
+        }
+        Ok(())
+    }
+}
+
+impl RestoreArgs {
+    async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
+        let NamedArgs { directory, name, .. } = &self.from;
+        let snapshots = client.snapshots(directory.name.clone());
+        let request = RollbackRequest { snapshot: name.clone(), part: self.path.clone(), to: self.to.clone() };
+        if self.to.is_none() {
+            let differences = snapshots.plan_rollback(&request).await?;
+            if self.dry_run || differences.is_empty() {
+                differences.is_empty().then(|| note("nothing has changed since that snapshot"));
+                return print_differences(differences, false);
+            }
+            check_can_confirm(self.yes)?;
+            let question =
+                format!("undo {} in {directory}? [y/N] ", count(differences.len() as u64, "change", "changes"));
+            if !self.yes && !confirmed(world, question).await? {
+                return Err(Failure::new(FailureKind::Other, "nothing was restored"));
+            }
+            let undo = snapshots.create_before_rollback().await?.name;
+            note(format_args!("to undo this, restore the snapshot {undo}"));
+        }
+        let names = Cell::new(0_u64);
+        let progress = || {
+            names.update(|names| names + 1);
+            names.get().is_multiple_of(NAMES_PER_NOTE).then(|| note(format_args!("{} names are done", names.get())));
+        };
+        let Rollback { files, removed } = snapshots.roll_back(&request, &progress).await?;
+        note(format_args!(
+            "restored {}, and moved {} to the trash",
+            count(files, "file", "files"),
+            count(removed, "name", "names")
+        ));
+        Ok(())
+    }
+}
+
+fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), Failure> {
+    let mut reports = differences.into_iter().map(DifferenceReport::from);
+    if as_json { print_lines(reports) } else { reports.try_for_each(|report| print(format_args!("{report}\n"))) }
+}

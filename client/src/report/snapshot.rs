@@ -1,0 +1,105 @@
+//! The reports about snapshots.
+
+use super::rfc3339;
+use dfs_core::wire::metadata::{Difference, DifferenceKind, RootInfo, SnapshotAuthor, SnapshotInfo};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::fmt;
+
+/// A directory with snapshots or a schedule.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct SnapshotRootReport {
+    /// Its whole name, or `/`.
+    pub directory: String,
+    /// The number of hours of which its schedule keeps a snapshot.
+    pub hourly: u16,
+    /// The same for days.
+    pub daily: u16,
+    /// The same for weeks.
+    pub weekly: u16,
+    /// The same for months.
+    pub monthly: u16,
+    /// The stored bytes that nothing but snapshots keeps, without replicas. Quotas do not count them.
+    pub kept_bytes: u64,
+    /// Its snapshots, the oldest first.
+    pub snapshots: Vec<SnapshotReport>,
+}
+
+/// A snapshot.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct SnapshotReport {
+    /// Its name.
+    pub name: String,
+    /// When it was taken, in RFC 3339.
+    pub time: String,
+    /// Who has taken it; null for the schedule.
+    pub by: Option<String>,
+    /// True if it cannot be deleted until an administrator releases it.
+    pub held: bool,
+    /// Number of names of files in it.
+    pub files: u64,
+    /// The size of these files.
+    pub size_bytes: u64,
+}
+
+/// One difference between two states of a directory.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DifferenceReport {
+    /// `+` for an added name, `-` for a removed one, `M` for other bytes or attributes, and `R` for a move.
+    pub change: &'static str,
+    /// The name below the directory. That of a directory ends with a slash, and the directory itself is `./`.
+    pub name: String,
+    /// The name before a move; otherwise null.
+    pub from: Option<String>,
+}
+
+impl SnapshotRootReport {
+    /// Describes a directory with these snapshots.
+    #[must_use]
+    pub fn new(
+        RootInfo { directory, schedule, kept_bytes, .. }: &RootInfo,
+        snapshots: &[SnapshotInfo],
+    ) -> SnapshotRootReport {
+        SnapshotRootReport {
+            directory: directory.or_root().to_string(),
+            hourly: schedule.hourly,
+            daily: schedule.daily,
+            weekly: schedule.weekly,
+            monthly: schedule.monthly,
+            kept_bytes: *kept_bytes,
+            snapshots: snapshots.iter().cloned().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<SnapshotInfo> for SnapshotReport {
+    fn from(SnapshotInfo { name, time, author, is_held, files, bytes, .. }: SnapshotInfo) -> SnapshotReport {
+        let by = match author {
+            SnapshotAuthor::Schedule => None,
+            SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) => Some(user),
+        };
+        SnapshotReport { name, time: rfc3339(time), by, held: is_held, files, size_bytes: bytes }
+    }
+}
+
+impl From<Difference> for DifferenceReport {
+    fn from(Difference { name, kind, .. }: Difference) -> DifferenceReport {
+        let (change, from) = match kind {
+            DifferenceKind::Added => ("+", None),
+            DifferenceKind::Removed => ("-", None),
+            DifferenceKind::Modified => ("M", None),
+            DifferenceKind::Renamed(from) => ("R", Some(from.to_string())),
+        };
+        DifferenceReport { change, name: if name.is_empty() { "./".to_owned() } else { name.to_string() }, from }
+    }
+}
+
+/// One line, as of zfs-diff(8).
+impl fmt::Display for DifferenceReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.from {
+            Some(from) => write!(f, "{}\t{from} -> {}", self.change, self.name),
+            None => write!(f, "{}\t{}", self.change, self.name),
+        }
+    }
+}

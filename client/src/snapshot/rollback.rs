@@ -1,0 +1,386 @@
+//! Makes a directory what it was in a snapshot. It visits only the names that differ, and moves no bytes.
+//!
+//! Each step compares one name in the snapshot and in the tree, so an interrupted run can be repeated. Directories with grants, a
+//! quota or snapshots of their own stay where they are.
+
+use super::Snapshots;
+use crate::error::{ClientError, ErrorKind};
+use crate::tree::Tree;
+use crate::upload::StagedUpload;
+use crate::writer::{FileChange, FileWriter, Replace};
+use dfs_core::id::InodeId;
+use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::name::{FileName, NameBytes};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect, FileAttributes, FileInfo,
+    FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SnapshotRefusal,
+};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+
+/// Directories are moved back in this many rounds at most. Those that are still elsewhere are copied.
+const MOVE_ROUNDS_MAX: usize = 8;
+
+/// What [`Snapshots::roll_back`] restores.
+#[derive(Clone, Debug)]
+pub struct RollbackRequest {
+    /// The name of the snapshot.
+    pub snapshot: String,
+    /// A file or directory below the directory of the snapshot; absent for all of it.
+    pub part: Option<FileName>,
+    /// A whole name that is free, and gets a copy instead.
+    pub to: Option<FileName>,
+}
+
+/// What a rollback has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rollback {
+    /// Number of names of files that have got their former contents or attributes.
+    pub files: u64,
+    /// Number of files and directories that the snapshot lacks. They are in the trash.
+    pub removed: u64,
+}
+
+impl Snapshots {
+    /// Returns the differences that a rollback in place would undo.
+    ///
+    /// # Errors
+    /// Also if the snapshot does not have the requested part.
+    pub async fn plan_rollback(&self, request: &RollbackRequest) -> Result<Vec<Difference>, ClientError> {
+        let mut all = self.diff(&request.snapshot, None).await?;
+        let Some(part) = &request.part else { return Ok(all) };
+        let past = FileName::new(self.past_name(request))?;
+        self.tree.find(past.clone()).await?.ok_or(ClientError::NotFound { target: past.into() })?;
+        // A directory above the part can have been moved or replaced.
+        let concerns = |name: &NameBytes| {
+            below(name.without_slash(), part.as_bytes()).or(below(part.as_bytes(), name.without_slash())).is_some()
+        };
+        all.retain(|it| match &it.kind {
+            DifferenceKind::Renamed(from) => concerns(from) || concerns(&it.name),
+            DifferenceKind::Modified => below(it.name.without_slash(), part.as_bytes()).is_some(),
+            DifferenceKind::Added | DifferenceKind::Removed => concerns(&it.name),
+        });
+        Ok(all)
+    }
+
+    /// Restores a snapshot or a part of it. Calls `progress` for each name.
+    ///
+    /// # Errors
+    /// The snapshot or the part does not exist, `to` exists, or a change is refused.
+    pub async fn roll_back(&self, request: &RollbackRequest, progress: &dyn Fn()) -> Result<Rollback, ClientError> {
+        let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
+        let live = request.to.as_ref().map_or_else(|| join(self.prefix(), part), |to| to.as_bytes().to_vec());
+        let tree = self.tree.in_operation(self.tree.operation());
+        let mut run =
+            Run { tree, past: self.past_name(request), live, is_copy: request.to.is_some(), done: Rollback::default() };
+        let mut names = BTreeMap::new();
+        if let Some(to) = &request.to {
+            run.then(b"").await?.ok_or(ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()))?;
+            if run.now(b"").await?.is_some() {
+                return Err(ClientError::NameExists { name: to.clone() });
+            }
+            names.insert(Vec::new(), true);
+        } else {
+            let mut differences = self.plan_rollback(request).await?;
+            for _ in 0..MOVE_ROUNDS_MAX {
+                if !run.move_back(&differences, part).await? {
+                    break;
+                }
+                differences = self.plan_rollback(request).await?;
+            }
+            for Difference { name, kind, .. } in &differences {
+                let from = if let DifferenceKind::Renamed(from) = kind { Some(from) } else { None };
+                for name in from.into_iter().chain([name]) {
+                    let inner = below(name.without_slash(), part);
+                    if inner.is_some() || below(part, name.without_slash()).is_some() {
+                        *names.entry(inner.unwrap_or_default().to_vec()).or_default() |=
+                            from.is_some() || inner.is_none();
+                    }
+                }
+            }
+        }
+        run.restore(names, progress).await?;
+        Ok(run.done)
+    }
+
+    fn prefix(&self) -> &[u8] {
+        self.directory.as_ref().map_or(&[], FileName::as_bytes)
+    }
+
+    fn past_name(&self, request: &RollbackRequest) -> Vec<u8> {
+        let snapshot = join(&join(self.prefix(), SNAPSHOTS_DIRECTORY.as_bytes()), request.snapshot.as_bytes());
+        join(&snapshot, request.part.as_ref().map_or(&[], FileName::as_bytes))
+    }
+}
+
+fn join(above: &[u8], name: &[u8]) -> Vec<u8> {
+    [above, name].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b'/')
+}
+
+/// Returns the rest of a name if it is `directory`, or is below that.
+fn below<'n>(name: &'n [u8], directory: &[u8]) -> Option<&'n [u8]> {
+    let rest = name.strip_prefix(directory)?;
+    if directory.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix(b"/") }
+}
+
+/// One rollback. Its names are below `past` and below `live`.
+struct Run {
+    tree: Tree,
+    past: Vec<u8>,
+    live: Vec<u8>,
+    /// True if `live` is another place than that of the snapshot. No existing file is used then.
+    is_copy: bool,
+    done: Rollback,
+}
+
+/// A file of the snapshot, and the file that has its name now.
+struct FileStep {
+    name: FileName,
+    then: FileInfo,
+    now: Option<FileInfo>,
+}
+
+impl Run {
+    async fn then(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
+        self.tree.find(FileName::new(join(&self.past, name))?).await
+    }
+
+    async fn now(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
+        let whole = join(&self.live, name);
+        self.tree
+            .find(if whole.is_empty() { FileTarget::Inode(InodeId::ROOT) } else { FileName::new(whole)?.into() })
+            .await
+    }
+
+    /// Gives renamed directories their former names, where these are free. Returns true if any has moved.
+    async fn move_back(&self, differences: &[Difference], part: &[u8]) -> Result<bool, ClientError> {
+        let mut has_moved = false;
+        // The deepest come first, so that the present names of the others stay valid.
+        for Difference { name, kind, inode } in differences.iter().rev() {
+            let DifferenceKind::Renamed(former) = kind else { continue };
+            let inner = below(name.without_slash(), part).zip(below(former.without_slash(), part));
+            let Some((from, to)) = inner.filter(|(from, to)| name.ends_with(b"/") && from != to) else { continue };
+            let [from, to] = [from, to].map(|name| FileName::new(join(&self.live, name)));
+            let request = MoveName { from: from?.into(), to: to?.into(), replaces: false, expected: Some(*inode) };
+            match self.tree.rename(request).await {
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                moved => has_moved |= moved.is_ok(),
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// Restores these names, and all below those that are marked as deep. Each directory comes before its entries.
+    async fn restore(&mut self, mut names: BTreeMap<Vec<u8>, bool>, progress: &dyn Fn()) -> Result<(), ClientError> {
+        let (mut directories, mut files, mut linked) = (Vec::new(), Vec::new(), BTreeMap::new());
+        while !names.is_empty() {
+            let batch = Vec::from_iter(std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX));
+            let both = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.then(name), self.now(name));
+            let found: Vec<_> = stream::iter(&batch).map(both).buffered(CHANGES_IN_FLIGHT_MAX).try_collect().await?;
+            for ((name, is_deep), (then, mut now)) in batch.into_iter().zip(found) {
+                let is_directory = |entry: &ListEntry| matches!(entry, ListEntry::Directory(_));
+                if let Some(other) =
+                    now.take_if(|now| then.as_ref().is_none_or(|then| is_directory(then) != is_directory(now)))
+                {
+                    self.remove(other).await?;
+                }
+                match (then, now) {
+                    (Some(ListEntry::Directory(then)), now) => {
+                        if is_deep {
+                            for above in [&self.past].into_iter().chain(now.is_some().then_some(&self.live)) {
+                                let entries = self.entries(&join(above, &name)).await?;
+                                names.extend(entries.iter().map(|entry| (join(&name, base_of(entry)), true)));
+                            }
+                        }
+                        if now.is_none() || then.is_kept {
+                            self.make_directory(&name, &then, now).await?;
+                        }
+                        directories.push((name, then));
+                    }
+                    (Some(ListEntry::File(then)), now) => {
+                        let now = if let Some(ListEntry::File(now)) = now { Some(now) } else { None };
+                        let step = FileStep { name: FileName::new(join(&self.live, &name))?, then, now };
+                        if step.then.links > 1 {
+                            self.done.files += u64::from(self.restore_link(step, &mut linked).await?);
+                        } else {
+                            files.push(step);
+                        }
+                    }
+                    (None, _) => {}
+                }
+                progress();
+            }
+            let restored = stream::iter(files.drain(..))
+                .map(|step| self.restore_file(step))
+                .buffer_unordered(CHANGES_IN_FLIGHT_MAX);
+            self.done.files +=
+                restored.try_fold(0, async |count, (_, is_changed)| Ok(count + u64::from(is_changed))).await?;
+        }
+        // Their entries have changed their times.
+        for (name, then) in directories.into_iter().rev() {
+            if let Some(ListEntry::Directory(now)) = self.now(&name).await? {
+                self.set_facts(&ListEntry::Directory(now), &ListEntry::Directory(then)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a directory that stays while its entries are replaced.
+    async fn make_directory(
+        &self,
+        name: &[u8],
+        then: &DirectoryInfo,
+        now: Option<ListEntry>,
+    ) -> Result<(), ClientError> {
+        let whole = join(&self.live, name);
+        if whole.is_empty() || matches!(now, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. }))) {
+            return Ok(());
+        }
+        self.tree.make_directory(FileName::new(whole)?, then.attributes).await.map(drop)
+    }
+
+    async fn entries(&self, directory: &[u8]) -> Result<Vec<ListEntry>, ClientError> {
+        let prefix = if directory.is_empty() { NameBytes::default() } else { NameBytes::concat(&[directory, b"/"]) };
+        let (mut request, mut all) =
+            (ListLevel { start: InodeId::ROOT, prefix, after: None, limit: u32::MAX }, Vec::new());
+        loop {
+            let page = self.tree.list_level_page(&request).await?;
+            request.after = page.entries.last().map(ListEntry::text);
+            all.extend(page.entries);
+            if !page.more || request.after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Moves a file or a tree to the trash. It may be gone with a directory above it.
+    async fn remove(&mut self, entry: ListEntry) -> Result<(), ClientError> {
+        let removed = match entry {
+            ListEntry::File(file) => self.tree.delete(file.name, Some(file.inode)).await.map(drop),
+            ListEntry::Directory(DirectoryInfo { name, inode, .. }) => {
+                for inner in self.entries(name.as_bytes()).await? {
+                    Box::pin(self.remove(inner)).await?;
+                }
+                match self.tree.usage(FileTarget::Inode(inode)).await {
+                    Ok(found) if found.usage.unnamed.is_some() => return Ok(()),
+                    _ => self.tree.remove_directory(name, false, Some(inode)).await,
+                }
+            }
+        };
+        match removed {
+            Ok(()) => self.done.removed += 1,
+            // A directory keeps the marked ones below it.
+            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::DirectoryNotEmpty)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Restores one name of a file with hard links. `linked` has the live inode of each such file that was restored before.
+    async fn restore_link(
+        &self,
+        mut step: FileStep,
+        linked: &mut BTreeMap<InodeId, InodeId>,
+    ) -> Result<bool, ClientError> {
+        let (original, mut is_linked) = (step.then.inode.original(), false);
+        let wanted = linked.get(&original).copied().or((!self.is_copy).then_some(original));
+        if let Some(wanted) = wanted.filter(|wanted| step.now.as_ref().is_none_or(|now| now.inode != *wanted)) {
+            match self.tree.link(wanted, step.name.clone(), true).await {
+                Ok(ListEntry::File(file)) => (step.now, is_linked) = (Some(file), true),
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                // The file has expired, or has left the directory.
+                _ => {}
+            }
+        }
+        if linked.contains_key(&original) && step.now.as_ref().map(|now| now.inode) == wanted {
+            return Ok(is_linked);
+        }
+        let (inode, is_changed) = self.restore_file(step).await?;
+        linked.insert(original, inode);
+        Ok(is_linked || is_changed)
+    }
+
+    /// Restores one file, in the same inode if it still has that. Returns the inode, and true if anything has changed.
+    async fn restore_file(&self, FileStep { name, then, now }: FileStep) -> Result<(InodeId, bool), ClientError> {
+        // Other names of the inode may be outside of what is restored.
+        let own = now
+            .filter(|now| now.attributes.file_type == then.attributes.file_type && (now.links == 1 || then.links > 1));
+        let has_bytes =
+            |now: &FileInfo| now.size == then.size && (then.size == 0 || now.blob.is_some() && now.blob == then.blob);
+        let own = own.filter(|now| now.inode == then.inode.original() || then.links == 1 && has_bytes(now));
+        let (mut is_changed, mut file) = (true, None);
+        match own {
+            Some(now) if has_bytes(&now) => (is_changed, file) = (false, Some(now)),
+            Some(now) if now.attributes.file_type == FileType::Regular => {
+                let (writer, mut change) =
+                    (FileWriter::new(&self.tree.client), Rewrite { source: &then, name: &name, inode: now.inode });
+                match Box::pin(writer.in_operation(self.tree.operation()).write(&mut change)).await {
+                    Ok(committed) => file = Some(committed.file),
+                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    // In a bucket with versioning, for one, only a new file can have other bytes.
+                    Err(_) => {}
+                }
+            }
+            _ => {}
+        }
+        let file = match file {
+            Some(file) => file,
+            None => Box::pin(self.tree.copy_revision(&then, name, Replace::Any)).await?,
+        };
+        let inode = file.inode;
+        Ok((inode, self.set_facts(&ListEntry::File(file), &ListEntry::File(then)).await? || is_changed))
+    }
+
+    /// Gives an inode its former times, mode, owner and extended attributes. Returns true if any were different.
+    async fn set_facts(&self, now: &ListEntry, then: &ListEntry) -> Result<bool, ClientError> {
+        let (target, FileAttributes { modified, accessed, mode, owner, .. }) =
+            (FileTarget::Inode(now.inode()), then.attributes());
+        // A mode cannot be removed. One that has been added since becomes the one that a mount showed before.
+        let usual = FileMode::from(if matches!(then, ListEntry::Directory(_)) { 0o755 } else { 0o644 });
+        let mode = mode.or(now.attributes().mode.map(|_| usual));
+        let change = AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false };
+        // The mask of an access list is not in the stored mode, but takes its place when the list is removed.
+        let differs = change.apply(now.attributes()) != now.attributes() || now.extended() != then.extended();
+        // The mode changes the access list, and the list then sets the mode again.
+        let changed = if differs { Some(self.tree.set_attributes(target.clone(), change, None).await?) } else { None };
+        let found = changed.as_ref().unwrap_or(now).extended();
+        self.tree.set_extended(target, found, then.extended()).await?;
+        Ok(differs)
+    }
+}
+
+fn base_of(entry: &ListEntry) -> &[u8] {
+    let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) = entry;
+    name.base()
+}
+
+/// Gives a file the bytes that it has in a snapshot.
+struct Rewrite<'r> {
+    source: &'r FileInfo,
+    name: &'r FileName,
+    inode: InodeId,
+}
+
+impl FileChange for Rewrite<'_> {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        Ok(Commit {
+            target: CommitTarget::Inode(self.inode),
+            ..Commit::copy(self.source, self.name.clone().into(), Expect::Any)
+        })
+    }
+
+    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        Ok(StagedUpload::default())
+    }
+
+    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
+        Err(cause)
+    }
+}

@@ -1,0 +1,300 @@
+//! Saves the rows that snapshots need before they are written: entries, inodes, extents and shares. See ADR 0061.
+//!
+//! The old value goes to the *home* of its key, unless the key has a past row at or after that. The home is the newest snapshot of
+//! a root. For an extent or a share it is the newest one that has their version. For a root, all that is outside of it is absent.
+//!
+//! No hard link crosses a root, and no directory moves into or out of one. So the roots above a directory stay the same for as long
+//! as it is in the tree.
+
+use super::inodes;
+use super::past_view::{PastView, Snapshot};
+use crate::id::{BlobNumber, CommitNumber, InodeId};
+use crate::limit::DEPTH_MAX;
+use crate::meta::blob::uses;
+use crate::meta::record::{
+    BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastRow, RootRecord, VersionId,
+    VersionLayout,
+};
+use crate::meta::state::{ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_USES, ROOTS, SHARES, Transaction};
+use crate::meta::table::{KeyRange, Record, StateError, StateReader};
+use crate::name::NameBytes;
+use std::ops::RangeInclusive;
+
+const _: () = {
+    let [entries, inodes, extents, shares] = PastKey::TABLES;
+    assert!(entries == ENTRIES.number() && inodes == INODES.number());
+    assert!(extents == EXTENTS.number() && shares == SHARES.number());
+};
+
+/// A number after that of every snapshot.
+pub const NOW: CommitNumber = CommitNumber(u64::MAX);
+
+/// Writes the extents and the shares of one version. Nothing else may write them.
+pub struct VersionWriter {
+    version: VersionId,
+    homes: Vec<Snapshot>,
+}
+
+impl VersionWriter {
+    /// Starts to write a version that no snapshot can have.
+    pub fn of_new(version: VersionId) -> VersionWriter {
+        VersionWriter { version, homes: Vec::new() }
+    }
+
+    /// Starts to write a version. Its file may have left a root since a snapshot was taken there.
+    pub fn of(tx: &mut Transaction<'_>, version: VersionId) -> Result<VersionWriter, StateError> {
+        let mut homes = Vec::new();
+        if *tx.counters.snapshot_roots > 0 {
+            let file = INODES.get(&tx.state, version.inode)?;
+            let mut roots = roots_of(tx, version.inode, file.as_ref())?;
+            roots.extend(former_roots(&tx.state, version.inode)?);
+            roots.sort();
+            roots.dedup();
+            for root in roots {
+                let home = home_of_extents(&tx.state, (root, &ROOTS.referred(&tx.state, root)?), version, NOW)?;
+                homes.extend(home.map(|number| Snapshot { root, number }));
+            }
+        }
+        Ok(VersionWriter { version, homes })
+    }
+
+    /// Writes or deletes the extent that ends at `end`.
+    pub fn set_extent(
+        &self,
+        tx: &mut Transaction<'_>,
+        end: u64,
+        extent: Option<&ExtentRecord>,
+    ) -> Result<(), StateError> {
+        let key = (self.version.created, end);
+        if !self.homes.is_empty() {
+            let old = EXTENTS.get(&tx.state, key)?;
+            self.save(tx, &PastKey::Extent(key.0, end), old.as_ref(), extent)?;
+        }
+        match extent {
+            Some(extent) => tx.put(EXTENTS, key, extent),
+            None => tx.delete(EXTENTS, key),
+        }
+        Ok(())
+    }
+
+    /// Writes or deletes a share. The version must still be a user of the blob if it had one.
+    pub fn set_share(
+        &self,
+        tx: &mut Transaction<'_>,
+        blob: BlobNumber,
+        share: Option<BlobShare>,
+    ) -> Result<(), StateError> {
+        let key = (self.version.created, blob);
+        if !self.homes.is_empty() {
+            let current = |share: BlobShare| (share.current > 0).then_some(BlobShare { displaced: 0, ..share });
+            let old = SHARES.get(&tx.state, key)?.and_then(current);
+            self.save(tx, &PastKey::Share(key.0, blob), old.as_ref(), share.and_then(current).as_ref())?;
+        }
+        match share {
+            Some(share) => tx.put(SHARES, key, &share),
+            None => tx.delete(SHARES, key),
+        }
+        Ok(())
+    }
+
+    fn save<V: Record>(
+        &self,
+        tx: &mut Transaction<'_>,
+        key: &PastKey,
+        old: Option<&V>,
+        new: Option<&V>,
+    ) -> Result<(), StateError> {
+        self.homes.iter().try_for_each(|home| save(tx, (key, self.version.inode), *home, old, new))
+    }
+}
+
+/// Writes or deletes an entry of a directory in the tree. Nothing else may write one.
+pub fn set_entry(
+    tx: &mut Transaction<'_>,
+    key: (InodeId, NameBytes),
+    target: Option<EntryTarget>,
+) -> Result<(), StateError> {
+    for root in roots_above(tx, key.0)? {
+        let Some(home) = newest(&tx.state, root)? else { continue };
+        let old = ENTRIES.get(&tx.state, key.clone())?;
+        save(tx, (&PastKey::Entry(key.0, key.1.clone()), key.0), home, old.as_ref(), target.as_ref())?;
+    }
+    match target {
+        Some(target) => tx.put(ENTRIES, key, &target),
+        None => tx.delete(ENTRIES, key),
+    }
+    Ok(())
+}
+
+/// Must be called before an inode changes from `old` to `new`. Either is absent if it does not exist then.
+pub fn save_inode(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    old: Option<&InodeRecord>,
+    new: Option<&InodeRecord>,
+) -> Result<(), StateError> {
+    let (before, after) = (roots_of(tx, id, old)?, roots_of(tx, id, new)?);
+    for root in before.iter().chain(after.iter().filter(|root| !before.contains(root))) {
+        let Some(home) = newest(&tx.state, *root)? else { continue };
+        let (old, new) = (old.filter(|_| before.contains(root)), new.filter(|_| after.contains(root)));
+        save(tx, (&PastKey::Inode(id), id), home, old, new)?;
+    }
+    if before != after && old.or(new).is_some_and(|record| record.directory().is_some()) {
+        tx.roots_above.clear();
+    }
+    Ok(())
+}
+
+/// Keeps the value of a row for the snapshots up to `home`. A row that returns to the value of its last past row no longer needs
+/// that, so temporary files leave nothing behind.
+fn save<V: Record>(
+    tx: &mut Transaction<'_>,
+    (key, owner): (&PastKey, InodeId),
+    home: Snapshot,
+    old: Option<&V>,
+    new: Option<&V>,
+) -> Result<(), StateError> {
+    let [old, new] = [old, new].map(|record| record.map(|record| record.to_bytes(tx.state.level)));
+    match &rows(key, home.root, home.number..=NOW).rows(&tx.state, 2)?[..] {
+        [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
+        [((.., number), last)] if last.value == new => {
+            remove_row(tx, key, Snapshot { number: *number, ..home }, last)?;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Adds a past row. A version or another row of the same root must still keep its blob.
+pub fn add_row(tx: &mut Transaction<'_>, key: &PastKey, Snapshot { root, number }: Snapshot, row: &PastRow) {
+    tx.put(PAST, (key.clone(), root, number), row);
+    tx.put(PAST_BY, (root, number, key.clone()), &());
+    kept_blob(key, row).into_iter().for_each(|blob| tx.put(PAST_USES, (blob, root, row.owner, number), &()));
+}
+
+/// Removes a past row, and frees the blob that only it has kept.
+pub fn remove_row(
+    tx: &mut Transaction<'_>,
+    key: &PastKey,
+    Snapshot { root, number }: Snapshot,
+    row: &PastRow,
+) -> Result<(), StateError> {
+    tx.delete(PAST, (key.clone(), root, number));
+    tx.delete(PAST_BY, (root, number, key.clone()));
+    kept_blob(key, row).map_or(Ok(()), |blob| uses::remove_past(tx, (blob, root, row.owner, number)))
+}
+
+/// Returns the blob that a past row keeps: that of a share, or of a file that is one whole blob.
+pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
+    let value = row.value.as_ref()?;
+    match key {
+        PastKey::Share(_, blob) => Some(*blob),
+        PastKey::Inode(_) => match InodeRecord::from_bytes(value)?.version()?.layout {
+            VersionLayout::Whole(blob) => Some(blob),
+            VersionLayout::Extents(_) => None,
+        },
+        PastKey::Entry(..) | PastKey::Extent(..) => None,
+    }
+}
+
+/// Selects the past rows that a key has in a root at these snapshots.
+pub fn rows(
+    key: &PastKey,
+    root: InodeId,
+    numbers: RangeInclusive<CommitNumber>,
+) -> KeyRange<(PastKey, InodeId, CommitNumber), PastRow> {
+    PAST.range((key.clone(), root, *numbers.start())..=(key.clone(), root, *numbers.end()))
+}
+
+/// Returns the newest snapshot before `end` that reads the extents of a version. Snapshots in between can lack the file, because it
+/// was deleted and restored.
+pub fn home_of_extents(
+    view: &dyn StateReader,
+    root: (InodeId, &RootRecord),
+    version: VersionId,
+    end: CommitNumber,
+) -> Result<Option<CommitNumber>, StateError> {
+    newest_with(view, root, version, end, |layout| matches!(layout, VersionLayout::Extents(_)))
+}
+
+/// Returns the newest snapshot before `end` that has a version with a layout for which `counts` returns true.
+pub fn newest_with(
+    view: &dyn StateReader,
+    (root, record): (InodeId, &RootRecord),
+    VersionId { inode, created }: VersionId,
+    end: CommitNumber,
+    counts: impl Fn(VersionLayout) -> bool,
+) -> Result<Option<CommitNumber>, StateError> {
+    let Some(newest) = record.newest_before(end).filter(|newest| *newest > created) else { return Ok(None) };
+    let has_it = |file: Option<InodeRecord>| {
+        file.as_ref().and_then(InodeRecord::version).is_some_and(|it| it.created == created && counts(it.layout))
+    };
+    if has_it(INODES.get(&PastView::new(view, Snapshot { root, number: newest }), inode)?) {
+        return Ok(Some(newest));
+    }
+    let mut earlier = rows(&PastKey::Inode(inode), root, created..=newest).scan();
+    let (mut found, mut previous) = (None, created);
+    while let Some(((.., number), row)) = earlier.next(view)? {
+        let covered = record.newest_before(CommitNumber(number.0 + 1)).filter(|covered| *covered > previous);
+        if has_it(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
+            found = covered.or(found);
+        }
+        previous = number;
+    }
+    Ok(found)
+}
+
+/// Returns the roots that have past rows of an inode.
+pub fn former_roots(view: &dyn StateReader, id: InodeId) -> Result<Vec<InodeId>, StateError> {
+    let (mut roots, key) = (Vec::<InodeId>::new(), |root| (PastKey::Inode(id), InodeId(root), CommitNumber(0)));
+    loop {
+        let next = roots.last().map_or(0, |last| last.0 + 1);
+        let Some((_, root, _)) = PAST.range(key(next)..key(u64::MAX)).keys(view, 1)?.pop() else { return Ok(roots) };
+        roots.push(root);
+    }
+}
+
+/// Returns the roots from a directory upwards. One that is not in the tree has none.
+pub fn find_roots(view: &dyn StateReader, mut directory: InodeId) -> Result<Vec<InodeId>, StateError> {
+    let mut roots = Vec::new();
+    // There are more levels only if directories contain each other.
+    for _ in 0..=DEPTH_MAX {
+        let Some(record) = inodes::get(view, directory)? else { return Ok(roots) };
+        roots.extend(is_root(&record).then_some(directory));
+        let Some(link) = record.first_link() else { return Ok(roots) };
+        directory = link.directory;
+    }
+    Err(INODES.damaged(directory).into())
+}
+
+/// Returns true if an inode is a directory with snapshots.
+pub fn is_root(record: &InodeRecord) -> bool {
+    record.directory().is_some_and(|state| *state.marks.has_snapshots)
+}
+
+/// Like [`find_roots`]. Reads nothing in a cluster without snapshots, and looks a directory up once in each log entry.
+pub fn roots_above(tx: &mut Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, StateError> {
+    if *tx.counters.snapshot_roots == 0 {
+        return Ok(Vec::new());
+    } else if let Some(known) = tx.roots_above.get(&directory) {
+        return Ok(known.clone());
+    }
+    let roots = find_roots(&tx.state, directory)?;
+    tx.roots_above.insert(directory, roots.clone());
+    Ok(roots)
+}
+
+/// Returns the roots that an inode is in with this record. A root is in itself.
+fn roots_of(tx: &mut Transaction<'_>, id: InodeId, record: Option<&InodeRecord>) -> Result<Vec<InodeId>, StateError> {
+    let Some(record) = record else { return Ok(Vec::new()) };
+    let mut roots = match &record.place {
+        InodePlace::Linked { first, .. } => roots_above(tx, first.directory)?,
+        InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) | InodePlace::Kept(_) => Vec::new(),
+    };
+    roots.extend(is_root(record).then_some(id));
+    Ok(roots)
+}
+
+fn newest(view: &dyn StateReader, root: InodeId) -> Result<Option<Snapshot>, StateError> {
+    Ok(ROOTS.referred(view, root)?.snapshots.last().map(|&number| Snapshot { root, number }))
+}

@@ -1,0 +1,114 @@
+//! Takes, finds, holds and deletes snapshots.
+
+use super::{deletion, root};
+use crate::id::InodeId;
+use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
+use crate::meta::cluster::event;
+use crate::meta::inode::{mark, quota, usage};
+use crate::meta::record::{RootRecord, saturated};
+use crate::meta::state::{DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{
+    ChangeSnapshot, CreateSnapshot, Decision, EventPlace, SnapshotAction, SnapshotAuthor, SnapshotEvent, SnapshotInfo,
+    SnapshotRefusal,
+};
+
+/// Takes a snapshot for a user or an administrator.
+pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<SnapshotInfo, MetadataError> {
+    SnapshotInfo::check_name(&request.name)?;
+    let (root, mut record) = root::ready(tx, &request.directory)?;
+    if find(&tx.state, root, &request.name)?.is_some() {
+        return Err(SnapshotRefusal::NameTaken.into());
+    }
+    let (user, is_user) = (tx.request.user.clone(), !tx.request.is_privileged);
+    let author = if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
+    let authors = Vec::from_iter(all(&tx.state, &record)?.into_iter().map(|info| info.author));
+    let count = |counts: &dyn Fn(&SnapshotAuthor) -> bool| authors.iter().filter(|it| counts(it)).count();
+    // Users leave half of these places to administrators, who leave the other half of all to the schedule.
+    let unscheduled_max = SNAPSHOTS_MAX / if is_user { 4 } else { 2 };
+    if count(&|it| *it != SnapshotAuthor::Schedule) >= unscheduled_max
+        || authors.len() >= SNAPSHOTS_MAX
+        || is_user && count(&|it| *it == author) >= USER_SNAPSHOTS_MAX
+    {
+        return Err(SnapshotRefusal::TooMany.into());
+    }
+    let (kept, quota) =
+        (tx.get(PAST_BYTES, root)?.unwrap_or(0), quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)?);
+    if is_user && quota.is_some_and(|quota| kept > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX)) {
+        return Err(SnapshotRefusal::KeepTooMuch.into());
+    }
+    record_event(tx, root, SnapshotEvent::Created(request.name.clone()))?;
+    Ok(take(tx, (root, &mut record), request.name.clone(), author)?)
+}
+
+/// Takes a snapshot under a free name.
+pub fn take(
+    tx: &mut Transaction<'_>,
+    (root, record): (InodeId, &mut RootRecord),
+    name: String,
+    author: SnapshotAuthor,
+) -> Result<SnapshotInfo, StateError> {
+    let (number, usage, time) = (tx.draw_commit(), usage::of_tree(&tx.state, root)?, tx.request.received);
+    let (files, bytes) = (saturated(usage.files), saturated(usage.bytes));
+    tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
+    let info = SnapshotInfo { number, root, name, time, author, is_held: false, files, bytes };
+    tx.put(SNAPSHOTS, number, &info);
+    record.snapshots.push(number);
+    tx.put(ROOTS, root, record);
+    Ok(info)
+}
+
+/// Deletes, holds or releases a snapshot.
+pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), MetadataError> {
+    let root = root::directory(&tx.state, &request.directory)?;
+    let info = find(&tx.state, root, &request.name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
+    record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
+    match request.action {
+        SnapshotAction::Delete
+            if !tx.request.is_privileged && info.author != SnapshotAuthor::User(tx.request.user.clone()) =>
+        {
+            Err(SnapshotRefusal::NotOwn.into())
+        }
+        SnapshotAction::Delete if info.is_held => Err(SnapshotRefusal::Held.into()),
+        SnapshotAction::Delete => {
+            delete(tx, &info)?;
+            deletion::advance_one(tx, root, info.number)
+        }
+        SnapshotAction::Hold | SnapshotAction::Release => {
+            tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held: request.action == SnapshotAction::Hold, ..info });
+            Ok(())
+        }
+    }
+}
+
+/// Ends a snapshot. [`deletion`] then handles its past rows.
+pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), StateError> {
+    let mut record = ROOTS.referred(&tx.state, info.root)?;
+    record.snapshots.retain(|number| *number != info.number);
+    record.deletions += 1;
+    tx.put(ROOTS, info.root, &record);
+    tx.delete(SNAPSHOTS, info.number);
+    tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
+    tx.put(DELETED_SNAPSHOTS, (info.root, info.number), &());
+    Ok(())
+}
+
+/// Returns the snapshot of a directory with this name, if there is one.
+pub fn find(view: &dyn StateReader, root: InodeId, name: &str) -> Result<Option<SnapshotInfo>, StateError> {
+    // No key can have a NUL.
+    if name.contains('\0') {
+        return Ok(None);
+    }
+    SNAPSHOT_NAMES.get(view, (root, name.to_owned()))?.map(|number| SNAPSHOTS.referred(view, number)).transpose()
+}
+
+/// Returns the snapshots of a root, the oldest first.
+pub fn all(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
+    record.snapshots.iter().map(|number| SNAPSHOTS.referred(view, *number)).collect()
+}
+
+/// Adds the event for what the caller has done.
+pub fn record_event(tx: &mut Transaction<'_>, root: InodeId, change: SnapshotEvent) -> Result<(), StateError> {
+    let (by, place) = (tx.request.user.clone(), EventPlace::new(root, &quota::directory_name(&tx.state, root)?));
+    event::add(tx, tx.request.received, Decision::SnapshotsChanged { by, place, change })
+}

@@ -1,0 +1,55 @@
+//! Checks that the tables of snapshots agree with each other, with the marks, and with the blobs.
+
+use super::super::super::inspect::{self, BlobState, StateRecord};
+use super::super::Memory;
+use crate::meta::inode::past;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub fn check(state: &Memory) {
+    let [mut roots, mut marked] = [(); 2].map(|()| BTreeSet::new());
+    let [mut listed, mut snapshots, mut named, mut deleted] = [(); 4].map(|()| BTreeSet::new());
+    let [mut rows, mut index] = [(); 2].map(|()| BTreeSet::new());
+    let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
+    let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), 0);
+    for (key, value) in &state.pairs {
+        match inspect::record(key, value).unwrap().unwrap() {
+            StateRecord::Counters((), counters) => counted = *counters.snapshot_roots,
+            StateRecord::Root(root, record) => {
+                roots.insert(root);
+                listed.extend(record.snapshots.into_iter().map(|number| (root, number)));
+            }
+            StateRecord::Inode(id, record) if past::is_root(&record) => marked.extend([id]),
+            StateRecord::Snapshot(number, info) => snapshots.extend([(info.root, number)]),
+            StateRecord::SnapshotName((root, _), number) => named.extend([(root, number)]),
+            StateRecord::DeletedSnapshot(key, ()) => deleted.extend([key]),
+            StateRecord::Past((key, root, number), row) => {
+                needed.extend(past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)));
+                rows.insert((root, number, key));
+            }
+            StateRecord::PastBy(key, ()) => index.extend([key]),
+            StateRecord::PastUse(key, ()) => uses.extend([key]),
+            StateRecord::PastBytes(root, sum) => bytes.extend([(root, sum)]),
+            StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(&root)),
+            StateRecord::Use((blob, ..), ()) => used.extend([blob]),
+            StateRecord::Blob(number, blob) => {
+                lengths.extend(blob.length().map(|length| (number, length)));
+                used.extend(matches!(blob.state, BlobState::Stored { first_user: Some(_), .. }).then_some(number));
+            }
+            _ => {}
+        }
+    }
+    assert_eq!((&roots, roots.len() as u64), (&marked, counted));
+    assert_eq!((&listed, &listed, &rows, &needed), (&snapshots, &named, &index, &uses));
+    assert!(listed.is_disjoint(&deleted) && deleted.iter().all(|(root, _)| roots.contains(root)));
+    assert!(
+        rows.iter().all(|(root, number, _)| listed.contains(&(*root, *number)) || deleted.contains(&(*root, *number)))
+    );
+    let mut kept = BTreeMap::new();
+    for (blob, root) in BTreeSet::from_iter(uses.iter().map(|(blob, root, ..)| (*blob, *root))) {
+        let length = *lengths.get(&blob).expect("a kept blob is stored");
+        if !used.contains(&blob) {
+            *kept.entry(root).or_default() += length;
+        }
+    }
+    assert_eq!(kept, bytes);
+}

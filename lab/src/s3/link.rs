@@ -1,0 +1,31 @@
+//! Checks what a presigned URL is made for.
+
+use dfs_client::FileName;
+use dfs_client::report::moment::parse_span;
+use dfs_core::wire::metadata::BucketName;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// For how long Signature Version 4 lets a URL be valid.
+const VALIDITY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
+
+/// Parses `BUCKET/KEY` or `s3://BUCKET/KEY`, and returns the first form.
+///
+/// # Errors
+/// The text has no key, or a name is not valid.
+pub fn object_path(text: &str) -> Result<String, String> {
+    let path = text.strip_prefix("s3://").unwrap_or(text);
+    let (bucket, _) = path.split_once('/').ok_or("name an object as BUCKET/KEY")?;
+    bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
+    FileName::new(path).map_err(|error| error.to_string())?;
+    Ok(path.to_owned())
+}
+
+/// Parses for how long a URL is valid, such as `10min`.
+///
+/// # Errors
+/// The text is not a time from one second to seven days.
+pub fn validity(text: &str) -> Result<Duration, String> {
+    let span = parse_span(text).map_err(|error| error.to_string())?;
+    VALIDITY.contains(&span).then_some(span).ok_or_else(|| "choose a time from 1s to 7d".to_owned())
+}

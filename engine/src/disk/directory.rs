@@ -9,7 +9,7 @@
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, read_full};
 use dfs_core::checksum::Digest;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -29,6 +29,8 @@ const PIECES_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct DirectoryDisk {
     root: PathBuf,
+    /// New files are created in this directory. Its path leads to the system's disk once this disk is unmounted.
+    opened: File,
     file_system: Option<u64>,
 }
 
@@ -39,7 +41,7 @@ impl DirectoryDisk {
     /// The errors of the operating system.
     pub fn open(path: &Path) -> io::Result<DirectoryDisk> {
         make_directory(path)?;
-        Ok(DirectoryDisk { root: path.to_owned(), file_system: file_system(path) })
+        Ok(DirectoryDisk { root: path.to_owned(), opened: File::open(path)?, file_system: file_system(path) })
     }
 
     fn path(&self, path: &str) -> io::Result<PathBuf> {
@@ -48,6 +50,12 @@ impl DirectoryDisk {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a path must stay inside the data directory"));
         }
         Ok(self.root.join(path))
+    }
+
+    /// Opens a file, and creates it if it does not exist. `path` must have been checked.
+    fn create(&self, path: &str) -> io::Result<File> {
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
+        Ok(rustix::fs::openat(&self.opened, path, flags, Mode::RUSR | Mode::WUSR)?.into())
     }
 
     /// Returns the full path of a directory in the data directory. The empty path means the data directory itself.
@@ -77,13 +85,11 @@ pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
     Ok(Arc::new(DirectoryFile::new(File::open(path)?)))
 }
 
-fn open_file(path: &Path, create: bool) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create(create).truncate(false).mode(0o600).open(path)
-}
-
 impl Disk for DirectoryDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(DirectoryFile::new(open_file(&self.path(path)?, create)?)))
+        let whole = self.path(path)?;
+        let file = if create { self.create(path)? } else { OpenOptions::new().read(true).write(true).open(whole)? };
+        Ok(Arc::new(DirectoryFile::new(file)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -125,7 +131,7 @@ impl Disk for DirectoryDisk {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        let file = open_file(&self.root.join(LOCK_PATH), true)?;
+        let file = self.create(LOCK_PATH)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(DiskLock::new(file))
     }
@@ -265,6 +271,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk = DirectoryDisk::open(&directory.path().join("data")).unwrap();
         (directory, disk)
+    }
+
+    #[test]
+    fn nothing_is_created_in_a_directory_that_has_taken_the_place_of_the_disk() {
+        let (directory, disk) = disk();
+        std::fs::rename(&disk.root, directory.path().join("unmounted")).unwrap();
+        std::fs::create_dir(&disk.root).unwrap();
+        disk.open("file", true).unwrap();
+        disk.lock().unwrap();
+        assert_eq!(std::fs::read_dir(&disk.root).unwrap().count(), 0);
     }
 
     #[test]

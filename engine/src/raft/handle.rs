@@ -367,9 +367,15 @@ impl RaftHandle {
     }
 
     /// Returns the leader and the progress of this metadata node, in the form that clients receive.
+    ///
+    /// This node is listed with its present address, also before the log has that. Clients save the list, and would otherwise
+    /// forget the only address that works.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
-        let state = self.state();
+        let mut state = self.state();
+        for own in state.members.iter_mut().chain(&mut state.leader).filter(|it| it.node == self.local.member().node) {
+            own.address = self.local.address;
+        }
         Leadership {
             cluster: state.cluster,
             leader: state.leader,

@@ -113,6 +113,22 @@ async fn nodes_that_move_to_other_addresses_stay_members() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_moved_names_its_new_address_before_the_log_has_it() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.write(register(1)).await;
+    cluster.wait_for_equal_states().await;
+    let nodes = Vec::from_iter(cluster.nodes.keys().copied());
+    for node in &nodes {
+        cluster.kill(*node).await;
+    }
+    cluster.start_node(nodes[0], ([127, 0, 0, 1], 0).into()).await;
+    let moved = &cluster.nodes[&nodes[0]];
+    wait_until("the node knows the members", || moved.raft.state().members.len() == 3).await;
+    let at = NodeAddress { node: nodes[0], address: moved.address };
+    assert!(!moved.raft.state().members.contains(&at) && moved.raft.leadership().members.contains(&at));
+}
+
+#[tokio::test]
 async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;

@@ -11,7 +11,7 @@ use crate::error::{ClientError, ErrorKind};
 use crate::object::Objects;
 use crate::tree::Tree;
 use crate::writer::Replace;
-use dfs_core::id::OperationId;
+use dfs_core::id::{InodeId, OperationId};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
@@ -172,12 +172,24 @@ impl Tree {
         Ok(Objects(&self.client).open(&open).await?.file)
     }
 
+    /// Gives a directory of the trash its name back. If snapshots have it, and their root has moved since, a new one takes its place.
+    async fn link_directory(&self, directory: &DirectoryInfo) -> Result<InodeId, ClientError> {
+        match self.link(directory.inode, directory.name.clone(), false).await {
+            Err(ClientError::Refused(Refusal::CrossesMark)) => {
+                let made = self.make_directory(directory.name.clone(), directory.attributes).await?;
+                self.set_extended(FileTarget::Inode(made.inode), &made.extended, &directory.extended).await?;
+                Ok(made.inode)
+            }
+            linked => linked.map(|entry| entry.inode()),
+        }
+    }
+
     /// Restores the removed directories above a name. New ones would not have their owners and permissions, which may protect it.
     async fn restore_parents(&self, name: &[u8]) -> Result<(), ClientError> {
         for slash in (0..name.len()).filter(|at| name[*at] == b'/') {
             let removed = TrashListing::new(self, name[..=slash].into(), true).next().await?;
             if let Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) = removed {
-                match self.link(directory.inode, directory.name, false).await {
+                match self.link_directory(&directory).await {
                     // The name is in use again, or another client has restored the directory.
                     Ok(_)
                     | Err(
@@ -391,8 +403,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     /// Restores a directory. Returns false if a user has created it again. Its files then go into the new one.
     async fn restore_directory(&mut self, directory: &DirectoryInfo) -> Result<bool, ClientError> {
         let (tree, name) = (self.tree, &directory.name);
-        let inode = match tree.link(directory.inode, name.clone(), false).await {
-            Ok(restored) => restored.inode(),
+        let inode = match tree.link_directory(directory).await {
+            Ok(inode) => inode,
             Err(error) if is_name_in_use(&error) => match tree.find(name.clone()).await? {
                 Some(ListEntry::Directory(present)) if present.is_kept => return Ok(false),
                 // It exists only because of its entries, such as those that were restored before.

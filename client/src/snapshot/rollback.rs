@@ -17,7 +17,7 @@ use dfs_core::wire::metadata::{
     FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SnapshotRefusal,
 };
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Directories are moved back in this many rounds at most. Those that are still elsewhere are copied.
 const MOVE_ROUNDS_MAX: usize = 8;
@@ -51,7 +51,29 @@ impl Snapshots {
         let mut all = self.diff(&request.snapshot, None).await?;
         let Some(part) = &request.part else { return Ok(all) };
         let past = FileName::new(self.past_name(request))?;
-        self.tree.find(past.clone()).await?.ok_or(ClientError::NotFound { target: past.into() })?;
+        let top = self.tree.find(past.clone()).await?.ok_or(ClientError::NotFound { target: past.clone().into() })?;
+        // The difference has only one name of a file with hard links, and that can be outside of the part.
+        let edited = modified(&all);
+        let mut add_link = |entry: &ListEntry| match entry {
+            ListEntry::File(file) if file.links > 1 && edited.contains(&file.inode.original()) => {
+                let name = join(part.as_bytes(), below(file.name.as_bytes(), past.as_bytes()).unwrap_or_default());
+                all.push(Difference {
+                    name: name[..].into(),
+                    kind: DifferenceKind::Modified,
+                    inode: file.inode.original(),
+                });
+            }
+            _ => {}
+        };
+        add_link(&top);
+        if matches!(top, ListEntry::Directory(_)) && !edited.is_empty() {
+            let mut listing = self.tree.list(past.prefix());
+            while let Some(entry) = listing.next_entry().await? {
+                add_link(&entry);
+            }
+        }
+        all.sort();
+        all.dedup();
         // A directory above the part can have been moved or replaced.
         let concerns = |name: &NameBytes| {
             below(name.without_slash(), part.as_bytes()).or(below(part.as_bytes(), name.without_slash())).is_some()
@@ -72,8 +94,14 @@ impl Snapshots {
         let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
         let live = request.to.as_ref().map_or_else(|| join(self.prefix(), part), |to| to.as_bytes().to_vec());
         let tree = self.tree.in_operation(self.tree.operation());
-        let mut run =
-            Run { tree, past: self.past_name(request), live, is_copy: request.to.is_some(), done: Rollback::default() };
+        let mut run = Run {
+            tree,
+            past: self.past_name(request),
+            live,
+            is_copy: request.to.is_some(),
+            shared: BTreeSet::new(),
+            done: Rollback::default(),
+        };
         let mut names = BTreeMap::new();
         if let Some(to) = &request.to {
             run.then(b"").await?.ok_or(ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()))?;
@@ -88,6 +116,9 @@ impl Snapshots {
                     break;
                 }
                 differences = self.plan_rollback(request).await?;
+            }
+            if request.part.is_some() {
+                run.shared = modified(&differences);
             }
             for Difference { name, kind, .. } in &differences {
                 let from = if let DifferenceKind::Renamed(from) = kind { Some(from) } else { None };
@@ -114,6 +145,10 @@ impl Snapshots {
     }
 }
 
+fn modified(differences: &[Difference]) -> BTreeSet<InodeId> {
+    differences.iter().filter(|it| it.kind == DifferenceKind::Modified).map(|it| it.inode).collect()
+}
+
 fn join(above: &[u8], name: &[u8]) -> Vec<u8> {
     [above, name].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b'/')
 }
@@ -131,6 +166,8 @@ struct Run {
     live: Vec<u8>,
     /// True if `live` is another place than that of the snapshot. No existing file is used then.
     is_copy: bool,
+    /// The changed inodes that can have other names outside of `live`. Those must keep their present bytes.
+    shared: BTreeSet<InodeId>,
     done: Rollback,
 }
 
@@ -284,7 +321,8 @@ impl Run {
         linked: &mut BTreeMap<InodeId, InodeId>,
     ) -> Result<bool, ClientError> {
         let (original, mut is_linked) = (step.then.inode.original(), false);
-        let wanted = linked.get(&original).copied().or((!self.is_copy).then_some(original));
+        let wanted =
+            linked.get(&original).copied().or((!self.is_copy && !self.shared.contains(&original)).then_some(original));
         if let Some(wanted) = wanted.filter(|wanted| step.now.as_ref().is_none_or(|now| now.inode != *wanted)) {
             match self.tree.link(wanted, step.name.clone(), true).await {
                 Ok(ListEntry::File(file)) => (step.now, is_linked) = (Some(file), true),
@@ -304,8 +342,8 @@ impl Run {
     /// Restores one file, in the same inode if it still has that. Returns the inode, and true if anything has changed.
     async fn restore_file(&self, FileStep { name, then, now }: FileStep) -> Result<(InodeId, bool), ClientError> {
         // Other names of the inode may be outside of what is restored.
-        let own = now
-            .filter(|now| now.attributes.file_type == then.attributes.file_type && (now.links == 1 || then.links > 1));
+        let may_change = |now: &FileInfo| now.links == 1 || then.links > 1 && !self.shared.contains(&now.inode);
+        let own = now.filter(|now| now.attributes.file_type == then.attributes.file_type && may_change(now));
         let has_bytes =
             |now: &FileInfo| now.size == then.size && (then.size == 0 || now.blob.is_some() && now.blob == then.blob);
         let own = own.filter(|now| now.inode == then.inode.original() || then.links == 1 && has_bytes(now));
@@ -317,7 +355,8 @@ impl Run {
                     (FileWriter::new(&self.tree.client), Rewrite { source: &then, name: &name, inode: now.inode });
                 match Box::pin(writer.in_operation(self.tree.operation()).write(&mut change)).await {
                     Ok(committed) => file = Some(committed.file),
-                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    // A new file would have only one of the names.
+                    Err(error) if error.kind() == ErrorKind::Unavailable || now.links > 1 => return Err(error),
                     // In a bucket with versioning, for one, only a new file can have other bytes.
                     Err(_) => {}
                 }

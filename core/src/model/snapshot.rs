@@ -168,7 +168,7 @@ pub enum SnapshotRefusal {
     NotSnapshotter,
     #[error("only an administrator can delete a snapshot that somebody else has taken")]
     NotOwn,
-    #[error("the directory has too many snapshots: {USER_SNAPSHOTS_MAX} for a user, {} beside those of its schedule; delete some", SNAPSHOTS_MAX / 2)]
+    #[error("the directory has too many snapshots: {USER_SNAPSHOTS_MAX} for a user, {} for users together, {} beside those of its schedule; delete some", SNAPSHOTS_MAX / 4, SNAPSHOTS_MAX / 2)]
     TooMany,
     #[error("a schedule can keep at most {SCHEDULED_SNAPSHOTS_MAX} snapshots")]
     ScheduleTooLong,

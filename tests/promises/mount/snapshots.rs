@@ -32,6 +32,19 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
 }
 
 #[test]
+fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
+    needs!();
+    let script = r#"mkdir -p t/p t/q; echo old > t/q/first; ln t/q/first t/p/a; ln t/q/first t/p/b; ln t/q/first t/single
+        $DFS snapshot create $PREFIX/t s; echo new > t/q/first
+        $DFS snapshot restore $PREFIX/t s single --yes; $DFS snapshot restore $PREFIX/t s p --yes
+        for name in single p/a p/b; do is old $DFS cat $PREFIX/t/$name; done; is new $DFS cat $PREFIX/t/q/first
+        soon grep -q old t/p/a; soon test t/p/a -ef t/p/b
+        mkdir t/gone; chmod 700 t/gone; $DFS snapshot create $PREFIX/t later; $DFS rm -r -y $PREFIX/t/gone; $DFS mv $PREFIX/t $PREFIX/moved
+        $DFS undelete -r $PREFIX/t/gone; is old $DFS cat $PREFIX/moved/.snapshots/s/p/a"#;
+    Mounted::shared().run(script);
+}
+
+#[test]
 fn commands_that_read_files_read_snapshots() {
     needs!("setfacl", "getfacl");
     let script = r#"mkdir -p t/d; echo old > t/d/a; ln t/d/a t/b; head -c 5000000 /dev/urandom > t/big; printf edit | dd of=t/big seek=9 bs=1 conv=notrunc

@@ -185,7 +185,7 @@ impl ExtentEditor {
 
     /// Returns the size of the blobs that only readers of earlier revisions need from now on, in bytes.
     fn write_shares(&mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<u64, MetadataError> {
-        let (mut new, mut unused_bytes) = (BTreeSet::new(), 0_u64);
+        let (mut new, mut shares, mut unused_bytes) = (BTreeSet::new(), Vec::new(), 0_u64);
         for (&blob, change) in &self.shares {
             let key = (self.version.created, blob);
             let known = tx.get(SHARES, key)?;
@@ -194,7 +194,7 @@ impl ExtentEditor {
             let current = before.current.checked_add_signed(change.current).ok_or_else(|| SHARES.damaged(key))?;
             // Copies of a huge range can displace the same bytes again and again.
             let displaced = before.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
-            self.rows.set_share(tx, blob, Some(BlobShare { current, displaced }))?;
+            shares.push((blob, BlobShare { current, displaced }));
             if before.current == 0 || current == 0 {
                 let length = BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
                 let counted = |share| if share == 0 { 0 } else { length };
@@ -203,7 +203,10 @@ impl ExtentEditor {
                 unused_bytes = unused_bytes.saturating_add(length - counted(current));
             }
         }
-        uses::add(tx, new, self.version, wanted).map(|()| unused_bytes)
+        // A share that returns to its former value removes its past row, which may be all that keeps the blob until now.
+        uses::add(tx, new, self.version, wanted)?;
+        shares.into_iter().try_for_each(|(blob, share)| self.rows.set_share(tx, blob, Some(share)))?;
+        Ok(unused_bytes)
     }
 }
 

@@ -96,13 +96,24 @@ impl Comparison<'_> {
         let Some((before, after)) = self.both(inode)? else { return Ok(Vec::new()) };
         let mut kinds = Vec::new();
         if is_renamed(&before.record, &after.record) {
-            kinds.push(DifferenceKind::Renamed(before.name_below_root(self.view)?));
+            kinds.push((DifferenceKind::Renamed(before.name_below_root(self.view)?), &after));
         }
         let content = |file: &InodeRecord| (file.version().map(|version| version.commit), file.attributes);
         if content(&before.record) != content(&after.record) || before.record.extended != after.record.extended {
-            kinds.push(DifferenceKind::Modified);
+            kinds.push((DifferenceKind::Modified, &after));
+            // The first name of a file with hard links can be a new one, while the former one is there too.
+            if let Some(former) = before.record.first_link().filter(|link| Some(*link) != after.record.first_link())
+                && let Some(target) = ENTRIES
+                    .get(&PastView::new(self.view, self.sides[1]), (former.directory, former.component.clone()))?
+                && target.inode() == inode
+            {
+                kinds.push((DifferenceKind::Modified, &before));
+            }
         }
-        kinds.into_iter().map(|kind| Ok(Difference { name: after.name_below_root(self.view)?, kind, inode })).collect()
+        kinds
+            .into_iter()
+            .map(|(kind, file)| Ok(Difference { name: file.name_below_root(self.view)?, kind, inode }))
+            .collect()
     }
 }
 

@@ -120,6 +120,31 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
 }
 
 #[test]
+fn a_file_takes_back_bytes_that_only_its_snapshot_keeps() {
+    let (mut machine, file, contents) = with_snapshot();
+    let past = machine.access().stat(&by_name("r/.snapshots/s/d/a")).unwrap();
+    let file = machine.send(write(&file, 10..20)).unwrap();
+    machine.expire_all();
+    machine.send(copy_range(&past, 10, &file, 10..20)).unwrap();
+    machine.expire_all();
+    assert_eq!(machine.contents("r/.snapshots/s/"), contents);
+    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    machine.expire_all();
+    assert_eq!(machine.contents("r/")["d/a"].1, contents["d/a"].1);
+}
+
+#[test]
+fn a_difference_has_the_former_name_of_an_edited_file_with_another_first_name() {
+    let (mut machine, file, _) = with_snapshot();
+    machine.link(file.inode, "r/g").unwrap();
+    machine.remove("r/d/a");
+    machine.link(file.inode, "r/d/a").unwrap();
+    machine.send(write(&file, 0..1)).unwrap();
+    let found = machine.differences("r", "s", None);
+    assert!(found.iter().any(|it| it.name[..] == *b"d/a" && it.kind == DifferenceKind::Modified), "{found:?}");
+}
+
+#[test]
 fn rows_move_to_the_next_snapshot_that_has_their_file() {
     let (mut machine, file, contents) = with_snapshot();
     machine.remove("r/d/a");
@@ -172,13 +197,12 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
 }
 
 #[test]
-fn a_directory_that_is_restored_elsewhere_adds_nothing_and_a_root_can_move() {
+fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     let (mut machine, _, contents) = with_snapshot();
     let directory = machine.inode("r/d");
     machine.remove("r/d/a");
     machine.remove_directory(7, "r/d", false).unwrap();
-    machine.link(directory, "out/d").unwrap();
-    machine.send(whole("out/d/secret", Expect::Absent, 1)).unwrap();
+    assert_eq!(machine.link(directory, "out/d").err(), Some(Refusal::CrossesMark));
     assert_eq!(machine.remove_directory(8, "r", false), Err(IsRoot.into()));
     machine.rename(9, "r", "gone/r").unwrap();
     machine.take("gone/r", "later").unwrap();

@@ -4,7 +4,7 @@ use super::path::NameLookup;
 use super::{deleted, entries, path, removal, versioning};
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{bucket, description, hold, inodes, mark, trash, usage};
+use crate::meta::inode::{bucket, description, hold, inodes, mark, past, trash, usage};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
@@ -48,6 +48,12 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     bucket::check_unsealed(tx, &record)?;
     if directory.is_none() {
         bucket::check_open(tx, link.directory)?;
+    } else if *tx.counters.snapshot_roots > 0 {
+        // Outside of a root whose snapshots have it, it could become a parent of that root, and so contain itself.
+        let roots = past::roots_above(tx, link.directory)?;
+        if past::former_roots(&tx.state, id)?.iter().any(|root| !roots.contains(root)) {
+            return Err(Refusal::CrossesMark.into());
+        }
     }
     // Other removed names of the file stay in the trash, so that they can be restored too.
     let restored = match record.place {

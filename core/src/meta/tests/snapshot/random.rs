@@ -15,7 +15,7 @@ struct Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let step = (0..24_u8, 0..60_usize, 0..60_usize, 0..20_u64);
+    let step = (0..26_u8, 0..60_usize, 0..60_usize, 0..20_u64);
     proptest::collection::vec(
         step.prop_map(|(kind, first, second, offset)| Step { kind, first, second, offset }),
         30..90,
@@ -53,6 +53,13 @@ impl Run {
             (14, _) => _ = machine.once(MoveName { replaces: true, ..move_of(&some_name, &file_name(second)) }),
             (15, _) if !ROOT_NAMES.contains(&directory(first)) => {
                 _ = machine.rename(request, directory(first), directory(second))
+            }
+            (24 | 25, Some(file)) if !self.snapshots.is_empty() => {
+                let (root, name, _) = &self.snapshots[second % self.snapshots.len()];
+                let found = machine.list_in(&format!("{root}/.snapshots/{name}/"));
+                if let Some(past) = found.iter().find(|past| past.inode.original() == file.inode) {
+                    _ = machine.send(copy_range(past, 0, &file, 0..past.size));
+                }
             }
             (16, _) => machine.expire_all(),
             (17, _) => {

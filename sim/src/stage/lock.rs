@@ -130,11 +130,11 @@ impl<'s> Stage<'s> {
         self.step("list the sessions", listed).await
     }
 
-    /// Requires this number of sessions.
-    pub async fn expect_sessions(&self, count: usize) {
+    /// Requires that none of these sessions is listed any more.
+    pub async fn expect_expired(&self, sessions: &[SessionId]) {
         let found = self.sessions().await;
-        let checked = async { require(found.len() == count, || format!("{found:?}")) };
-        self.step(format_args!("there are {count} sessions"), checked).await;
+        let checked = async { require(!found.iter().any(|it| sessions.contains(it)), || format!("{found:?}")) };
+        self.step(format_args!("{sessions:?} have expired"), checked).await;
     }
 
     /// Requires that a test for a lock on all of a file, as by `F_GETLK`, finds none.

@@ -101,12 +101,13 @@ async fn holder_paused(stage: &Stage<'_>) {
 async fn locks_return(stage: &Stage<'_>) {
     let [mut a, mut b] = open_twice(stage).await;
     stage.lock(&a, 1, RECORD).await;
+    let holder = stage.sessions().await;
     // Each kind of request can be the first to find the session expired.
     for first in [vec![Sync(1)], vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())], vec![]] {
         stage.execute(&mut a, [Write(1, 0, "new".into())]).await;
         stage.inject(Pause, User(1)).await;
         stage.wait(minutes(1)).await;
-        stage.expect_sessions(0).await;
+        stage.expect_expired(&holder).await;
         stage.execute(&mut b, [ReadFile("file".into())]).await;
         stage.recover(User(1)).await;
         stage.execute(&mut a, first).await;
@@ -117,9 +118,10 @@ async fn locks_return(stage: &Stage<'_>) {
     // A call waits while the network is cut.
     stage.inject(Unplug, User(1)).await;
     stage.execute(&mut a, [Write(1, 0, "NEW".into())]).await;
+    stage.wait(seconds(20)).await;
     let heal = async {
-        tokio::time::sleep(seconds(40)).await;
-        stage.expect_sessions(0).await;
+        tokio::time::sleep(seconds(10)).await;
+        stage.expect_expired(&holder).await;
         stage.recover(User(1)).await;
     };
     tokio::join!(biased; stage.execute(&mut a, [Sync(1)]), heal);
@@ -131,6 +133,10 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
     let [mut a, mut b] = open_twice(stage).await;
     for cause in 0..7 {
         stage.lock(&a, 1, RECORD).await;
+        if cause == 5 {
+            // This one is lost with the other, whose unlock fails.
+            stage.lock(&a, 1, FLOCK).await;
+        }
         stage.execute(&mut a, [Write(1, 0, "mine".into()), Sync(1)]).await;
         let sessions = stage.sessions().await;
         stage.inject(Unplug, User(1)).await;

@@ -128,6 +128,11 @@ impl Snapshots {
                         *names.entry(inner.unwrap_or_default().to_vec()).or_default() |=
                             from.is_some() || inner.is_none();
                     }
+                    // A file that is replaced changes the time of its directory, which need not differ yet.
+                    if let Some(inner) = inner {
+                        let slash = inner.iter().rposition(|byte| *byte == b'/');
+                        names.entry(inner[..slash.unwrap_or(0)].to_vec()).or_default();
+                    }
                 }
             }
         }

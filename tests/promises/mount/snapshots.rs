@@ -26,7 +26,7 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
         changes=$($DFS snapshot diff $PREFIX good); for line in $'M\tbig' $'-\td/e/c' $'+\tnote' $'R\tmoved/ -> other/'; do grep -Fqx -- "$line" <<<$changes; done
         is "$changes" $DFS snapshot restore $PREFIX good --dry-run; fails --yes $DFS snapshot restore $PREFIX good
         undo=$($DFS snapshot restore $PREFIX good --yes 2>&1 | grep -o 'before-restore.*'); soon eval 'describe . | diff $LOCAL/before -'
-        $DFS snapshot restore $PREFIX good --yes; soon eval 'describe . | diff $LOCAL/before -'
+        $DFS snapshot restore $PREFIX good --yes; [[ $($DFS snapshot diff $PREFIX good) != *$'M\t./'* ]]; soon eval 'describe . | diff $LOCAL/before -'
         $DFS snapshot restore $PREFIX $undo note --yes; soon test -e note; is a cat a; $DFS verify --all"#;
     mounted.run(&format!("{DESCRIBE}ADMIN=$DFS_CLUSTER\n{script}"));
 }

@@ -104,7 +104,8 @@ fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
         own(&format!("rm escape-{round}/a")).succeeds();
         own(&format!("s3 bucket remove escape-{round}")).succeeds();
     }
-    assert_eq!(own("s3 bucket create escape-3").code, 12);
+    let refused = own("s3 bucket create escape-3");
+    assert_eq!(refused.code, 12, "{}", refused.stderr);
 
     for line in [
         "mkdir home/escaper/x",

@@ -19,6 +19,7 @@ use dfs_transport::world::{Scope, Stopwatch};
 use futures_util::future::{BoxFuture, FutureExt};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -115,7 +116,14 @@ impl LeaderClient {
     }
 
     async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
-        self.leader.call_encoded(&request, &|cause| self.patience(cause)).await
+        // Patience counts from the start. One lost try after a long wait for the trash is no reason to give up.
+        let awaits_trash = AtomicBool::new(false);
+        let patience = |cause: &CallError| {
+            let is_full = matches!(cause, CallError::Refused(Refusal::TrashFull));
+            let was_full = awaits_trash.fetch_or(is_full, Ordering::Relaxed);
+            self.patience(cause).max(if was_full { self.settings.trash_timeout } else { Duration::ZERO })
+        };
+        self.leader.call_encoded(&request, &patience).await
     }
 
     /// Sends a change until the leader finds it recent. The caller looks at the waiter before each step of this future.

@@ -197,7 +197,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start again, because the
-    /// leader has changed or has written a new snapshot.
+    /// leader has changed or has written a new Raft snapshot.
     pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }

@@ -8,7 +8,7 @@ use crate::admin::Admin;
 use crate::bucket::Buckets;
 use crate::cluster::{ClusterFile, ClusterFileStore};
 use crate::context::ClientContext;
-use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
+use crate::download::{self, DownloadRequest, FileReader, FileRevision};
 use crate::error::ClientError;
 use crate::joining::Joining;
 use crate::object::Objects;
@@ -278,7 +278,7 @@ impl Client {
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
         Ok(FileReader::new(
             Arc::clone(&self.context),
-            FileSnapshot::new(file),
+            FileRevision::new(file),
             locations,
             vec![span],
             &DownloadRequest::default(),
@@ -322,7 +322,7 @@ impl Client {
     /// # Errors
     /// The requested range begins beyond the end of the file.
     pub fn download(&self, file: &FileInfo, request: &DownloadRequest) -> Result<FileReader, ClientError> {
-        Ok(self.read_snapshot(FileSnapshot::new(file.clone()), vec![request.span(file)?], request))
+        Ok(self.read_revision(FileRevision::new(file.clone()), vec![request.span(file)?], request))
     }
 
     /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
@@ -334,7 +334,7 @@ impl Client {
     ) -> Result<FileReader, ClientError> {
         let (file, locations) = self.look_up(target.into()).await?;
         let span = request.span(&file)?;
-        Ok(FileReader::new(Arc::clone(&self.context), FileSnapshot::new(file), locations, vec![span], request))
+        Ok(FileReader::new(Arc::clone(&self.context), FileRevision::new(file), locations, vec![span], request))
     }
 
     async fn look_up(&self, target: FileTarget) -> Result<(FileInfo, GroupPage), ClientError> {

@@ -15,13 +15,13 @@ mod race;
 mod recent_blocks;
 mod replica;
 mod replicas;
+mod revision;
 mod segment;
-mod snapshot;
 
 pub(crate) use prefix::verified_prefix;
+pub use revision::FileRevision;
+pub(crate) use revision::{list_all, list_page};
 pub use segment::SpanKind;
-pub use snapshot::FileSnapshot;
-pub(crate) use snapshot::{list_all, list_page};
 
 use crate::context::ClientContext;
 use crate::error::ClientError;
@@ -137,7 +137,7 @@ impl PieceContent {
 /// ahead within bounded memory, waits for a slow caller, and stops when it is dropped.
 #[derive(Debug)]
 pub struct FileReader {
-    file: Arc<FileSnapshot>,
+    file: Arc<FileRevision>,
     remaining: u64,
     pieces: mpsc::Receiver<Piece>,
     /// The remaining bytes of a piece that the caller has read only in part.
@@ -151,7 +151,7 @@ impl FileReader {
     /// Starts to read ranges of a file in a background task.
     pub(crate) fn new(
         client: Arc<ClientContext>,
-        file: Arc<FileSnapshot>,
+        file: Arc<FileRevision>,
         known: GroupPage,
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
@@ -281,7 +281,7 @@ impl Delivery {
 /// Reads the ranges `spans` of a revision. If a merge has replaced its blobs, the rest is read from the new ones.
 async fn read_revision(
     client: &ClientContext,
-    file: &FileSnapshot,
+    file: &FileRevision,
     known: GroupPage,
     spans: &[FileSpan],
     request: &DownloadRequest,

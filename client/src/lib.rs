@@ -87,7 +87,7 @@ pub use admin::{
 pub use bucket::Buckets;
 pub use client::Client;
 pub use copying::CopiedFiles;
-pub use download::{DownloadRequest, FileReader, FileSnapshot, SpanKind};
+pub use download::{DownloadRequest, FileReader, FileRevision, SpanKind};
 pub use error::{ClientError, ErrorKind, TransferFailure};
 pub use invitation::{InvalidInvitation, Invitation};
 pub use joining::Joining;

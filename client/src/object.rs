@@ -7,7 +7,7 @@ mod listing;
 mod put;
 
 use crate::context::ClientContext;
-use crate::download::{DownloadRequest, FileReader, FileSnapshot};
+use crate::download::{DownloadRequest, FileReader, FileRevision};
 use crate::error::{ClientError, Subject};
 use dfs_core::encoding;
 use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
@@ -44,7 +44,7 @@ impl Objects<'_> {
         let file = object.file.clone()?;
         let offset = span.offset.min(file.size);
         let spans = vec![FileSpan { offset, length: span.length.min(file.size - offset) }];
-        Some(FileReader::new(Arc::clone(self.0), FileSnapshot::new(file), object.locations.clone(), spans, request))
+        Some(FileReader::new(Arc::clone(self.0), FileRevision::new(file), object.locations.clone(), spans, request))
     }
 
     /// Creates the directory of a key that ends with a slash.

@@ -13,7 +13,7 @@ mod verdict;
 pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 
 use crate::client::Client;
-use crate::download::{FileSnapshot, list_all};
+use crate::download::{FileRevision, list_all};
 use crate::error::ClientError;
 use crate::keepers::KeeperListing;
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
@@ -187,8 +187,8 @@ impl<'a> Run<'a> {
     }
 
     async fn check_revision(&self, file: &FileInfo) -> Result<CopyProblems, ClientError> {
-        let (client, snapshot) = (&self.client.context, FileSnapshot::new(file.clone()));
-        let mut extents = snapshot.all_extents(client).await?;
+        let (client, revision) = (&self.client.context, FileRevision::new(file.clone()));
+        let mut extents = revision.all_extents(client).await?;
         loop {
             match self.check_blobs(file, &extents).await {
                 // A merge may have replaced the blob.

@@ -68,7 +68,7 @@ pub const COMMIT_RANGES_MAX: usize = 8 * 1024;
 /// Maximum number of extents in one page of the extents of a file.
 pub const EXTENTS_PAGE_MAX: usize = 1024;
 /// Number of extents of one revision from which a client drops those that it has listed before.
-pub const SNAPSHOT_EXTENTS_MAX: usize = 16 * 1024;
+pub const REVISION_EXTENTS_MAX: usize = 16 * 1024;
 /// A merge joins extents of fewer bytes than this.
 pub const JOINED_EXTENT_BYTES_MAX: u64 = 256 * 1024;
 /// A merge keeps all holes of at least this many bytes.

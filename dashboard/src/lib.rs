@@ -1,6 +1,6 @@
 //! The dashboard: web pages that show a cluster to the person who runs it. See docs/DASHBOARD.md.
 //!
-//! The `poller` keeps one `snapshot` of the cluster for all browsers. What only one page needs, such as a directory,
+//! The `poller` keeps one `observation` of the cluster for all browsers. What only one page needs, such as a directory,
 //! is a `lookup`, which browsers share too. A `page` is a pure function of these two. The `server` responds to the
 //! requests that `access` admits.
 //!
@@ -12,11 +12,11 @@ mod chunk_map;
 mod growth;
 mod history;
 mod lookup;
+mod observation;
 mod page;
 mod poller;
 mod route;
 mod server;
-mod snapshot;
 mod usage_map;
 
 use access::Gate;
@@ -28,7 +28,7 @@ use server::Site;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// A dashboard that has its first snapshot of the cluster.
+/// A dashboard that has its first observation of the cluster.
 pub struct Dashboard {
     poller: Poller,
     site: Site,
@@ -43,7 +43,7 @@ impl Dashboard {
         let poller = Poller::start(world.clone(), client.clone()).await?;
         let site = Site {
             gate: Gate::new(world.entropy.clone()),
-            snapshots: poller.snapshots(),
+            observations: poller.observations(),
             lookups: Lookups::new(world.clone(), client.clone()),
             clock: world.wall_clock.clone(),
         };

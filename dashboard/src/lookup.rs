@@ -1,11 +1,11 @@
-//! What single pages need in addition to the snapshot, such as the entries of a directory.
+//! What single pages need in addition to the observation, such as the entries of a directory.
 //!
 //! Browsers that show the same page share one lookup, so the load on the cluster does not grow with their number. A lookup
 //! sends a bounded number of requests. Without a leader, a page keeps its last lookup.
 
 use super::chunk_map::ChunkMap;
+use super::observation::Observation;
 use super::route::Route;
-use super::snapshot::Snapshot;
 use super::usage_map::UsageMap;
 use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World};
 use dfs_core::id::{NodeName, Role};
@@ -57,11 +57,11 @@ impl Lookups {
     }
 
     /// Returns the lookup for a page. Returns `None` if the page needs none, or if there is no leader and no earlier lookup.
-    pub async fn get(&self, route: &Route, snapshot: &Snapshot) -> Option<Arc<Lookup>> {
+    pub async fn get(&self, route: &Route, observation: &Observation) -> Option<Arc<Lookup>> {
         let slot = self.slot(route);
         let mut last = slot.lock().await;
         let is_fresh = last.as_ref().is_some_and(|(ended, _)| ended.elapsed() < FRESH);
-        if !is_fresh && let Some(subject) = self.fetch(route, snapshot).await {
+        if !is_fresh && let Some(subject) = self.fetch(route, observation).await {
             let is_outage = matches!(subject, Err(ClientError::Unavailable { .. }));
             let lookup = match last.take() {
                 Some((_, earlier)) if is_outage => earlier,
@@ -84,25 +84,25 @@ impl Lookups {
     }
 
     /// Returns what a node says about itself, or `None` if the node is not known. A page does not wait for a dead node.
-    async fn describe(&self, name: NodeName, snapshot: &Snapshot) -> Option<NodeReport> {
+    async fn describe(&self, name: NodeName, observation: &Observation) -> Option<NodeReport> {
         if name.role == Role::Metadata {
-            return snapshot.members.iter().find(|member| member.name == name).cloned();
+            return observation.members.iter().find(|member| member.name == name).cloned();
         }
-        let node = snapshot.storage_node(name.id)?;
+        let node = observation.storage_node(name.id)?;
         let address = node.address.address;
-        if snapshot.has_leader && node.health == Health::Dead {
+        if observation.has_leader && node.health == Health::Dead {
             return Some(NodeReport { name, address, description: Err("it sends no heartbeats".to_owned()) });
         }
         Some(self.client.admin().node_report(name, address).await)
     }
 
     /// Returns `None` if there is nothing to request, or no leader to ask.
-    async fn fetch(&self, route: &Route, snapshot: &Snapshot) -> Option<Result<Subject, ClientError>> {
+    async fn fetch(&self, route: &Route, observation: &Observation) -> Option<Result<Subject, ClientError>> {
         let (client, tree) = (&self.client, self.client.tree());
         Some(match route.clone() {
             Route::Overview | Route::Nodes | Route::AtRisk | Route::Events { .. } => return None,
-            Route::Node(name) => Ok(Subject::Node(Box::new(self.describe(name, snapshot).await?))),
-            _ if !snapshot.has_leader => return None,
+            Route::Node(name) => Ok(Subject::Node(Box::new(self.describe(name, observation).await?))),
+            _ if !observation.has_leader => return None,
             Route::Directory { name, after } => {
                 let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
                 let request = ListLevel { start: InodeId::ROOT, prefix, after, limit: ROWS_MAX };

@@ -1,4 +1,4 @@
-//! The pages, as pure functions of a snapshot, a lookup and the time.
+//! The pages, as pure functions of an observation, a lookup and the time.
 //!
 //! `maud` escapes all text. Nothing here uses `PreEscaped`, so no name can become markup.
 
@@ -23,8 +23,8 @@ mod tests;
 
 use super::history::age;
 use super::lookup::{Lookup, Subject};
+use super::observation::Observation;
 use super::route::Route;
-use super::snapshot::Snapshot;
 use command::capitalised;
 use dfs_core::time::WallTime;
 use element::{banner, empty, rounded, time_of_day};
@@ -38,14 +38,14 @@ const LOOKUP_AGE_MAX: Duration = Duration::from_secs(10);
 /// What every page can show.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
-    pub snapshot: &'a Snapshot,
+    pub observation: &'a Observation,
     pub now: WallTime,
 }
 
 impl Context<'_> {
     /// Greys out what the leader has reported, if there is no leader any more.
     fn aged(self, content: Markup) -> Markup {
-        html! { div.stack.old[!self.snapshot.has_leader] { (content) } }
+        html! { div.stack.old[!self.observation.has_leader] { (content) } }
     }
 
     /// Says that there is no leader, and when the data below was received.
@@ -63,8 +63,8 @@ impl Context<'_> {
 
     /// Like [`Context::age_notice`], for the report of the leader. It is empty while there is a leader.
     fn outage_notice(self) -> Markup {
-        let received = self.snapshot.report.as_ref().map(|report| report.at);
-        html! { @if !self.snapshot.has_leader { (self.age_notice(received)) } }
+        let received = self.observation.report.as_ref().map(|report| report.at);
+        html! { @if !self.observation.has_leader { (self.age_notice(received)) } }
     }
 }
 
@@ -72,7 +72,7 @@ impl Context<'_> {
 pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let (title, tab, content) = match route {
         Route::Overview | Route::Nodes | Route::Node(_) | Route::Events { .. } | Route::AtRisk
-            if !context.snapshot.is_observer =>
+            if !context.observation.is_observer =>
         {
             ("Your files".to_owned(), Route::Overview, not_observer())
         }
@@ -125,13 +125,13 @@ fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Ma
         Ok(Subject::Node(_)) => html! {},
         Err(error) => html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } },
     };
-    let is_old = !context.snapshot.has_leader || age(*at, context.now) > LOOKUP_AGE_MAX;
+    let is_old = !context.observation.has_leader || age(*at, context.now) > LOOKUP_AGE_MAX;
     html! { @if is_old { (context.age_notice(Some(*at))) } div.stack.old[is_old] { (content) } }
 }
 
 fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Markup {
-    let snapshot = context.snapshot;
-    let verdict = capitalised(&snapshot.diagnosis.verdict.to_string());
+    let observation = context.observation;
+    let verdict = capitalised(&observation.diagnosis.verdict.to_string());
     let tabs = [
         ("Overview", Route::Overview),
         ("Nodes", Route::Nodes),
@@ -139,8 +139,8 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         ("Usage", Route::USAGE),
         ("Events", Route::EVENTS),
     ];
-    let is_shown = |route: &Route| snapshot.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
-    let full_title = if snapshot.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
+    let is_shown = |route: &Route| observation.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
+    let full_title = if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
     let disconnected = html! {
         b { "The dashboard does not respond." }
         " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"
@@ -165,9 +165,9 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
                             }
                         }
                         div.state {
-                            small { "Checked at " (time_of_day(snapshot.at)) " UTC" }
+                            small { "Checked at " (time_of_day(observation.at)) " UTC" }
                             a #verdict href=(Route::Overview) aria-live="polite" {
-                                @if snapshot.is_observer { (Tone::from(snapshot.diagnosis.verdict).badge(&verdict)) }
+                                @if observation.is_observer { (Tone::from(observation.diagnosis.verdict).badge(&verdict)) }
                             }
                         }
                     }
@@ -176,7 +176,7 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
                     div.disconnected role="alert" { (banner(Tone::Critical, disconnected)) } (content)
                 }
                 footer {
-                    @if let Some(report) = &snapshot.report { "Cluster " (report.summary.cluster) ". " }
+                    @if let Some(report) = &observation.report { "Cluster " (report.summary.cluster) ". " }
                     "The dashboard only reads. Run its commands with the same "
                     code { "--cluster" } " or " code { "DFS_CLUSTER" } "."
                 }

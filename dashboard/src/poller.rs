@@ -4,7 +4,7 @@
 //! each metadata node to describe itself. It sends nothing to storage nodes: their figures travel with their heartbeats.
 
 use super::history::TrafficHistory;
-use super::snapshot::{LeaderReport, Snapshot};
+use super::observation::{LeaderReport, Observation};
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::{Client, ClientError, MemberDescriptions, NodeReport, World};
 use dfs_core::id::NodeName;
@@ -25,11 +25,11 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// its work per second does not.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(5);
 
-/// Owns the latest snapshot.
+/// Owns the latest observation.
 pub struct Poller {
     world: World,
     client: Client,
-    latest: watch::Sender<Arc<Snapshot>>,
+    latest: watch::Sender<Arc<Observation>>,
 }
 
 impl Poller {
@@ -40,7 +40,7 @@ impl Poller {
         Ok(Poller { world, client, latest: watch::Sender::new(Arc::new(first)) })
     }
 
-    pub fn snapshots(&self) -> watch::Receiver<Arc<Snapshot>> {
+    pub fn observations(&self) -> watch::Receiver<Arc<Observation>> {
         self.latest.subscribe()
     }
 
@@ -54,7 +54,7 @@ impl Poller {
     }
 }
 
-async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapshot {
+async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Observation {
     let admin = client.admin();
     let mut events = last.map(|last| last.events.clone()).unwrap_or_default();
     let mut growth = last.map(|last| last.growth.clone()).unwrap_or_default();
@@ -63,7 +63,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let (summary, nodes) = match tokio::try_join!(admin.status(), admin.nodes()) {
         Ok(replies) => replies,
         Err(error @ ClientError::Refused(Refusal::NotObserver { .. })) => {
-            return Snapshot {
+            return Observation {
                 at: world.wall_clock.now(),
                 diagnosis: Diagnosis::unreachable(&error),
                 has_leader: true,
@@ -80,7 +80,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
             let at = world.wall_clock.now();
             traffic.record(at, None);
             let is_observer = last.is_none_or(|last| last.is_observer);
-            return Snapshot {
+            return Observation {
                 at,
                 diagnosis,
                 has_leader: false,
@@ -118,7 +118,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let certificates = nodes.certificates(&described);
     let diagnosis = Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
-    Snapshot { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic, growth }
+    Observation { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic, growth }
 }
 
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {
@@ -129,7 +129,11 @@ async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<Deg
 }
 
 /// Asks the metadata nodes what they know. `error` is that of the request to the leader.
-async fn without_leader(client: &Client, error: &ClientError, last: Option<&Snapshot>) -> (Diagnosis, Vec<NodeReport>) {
+async fn without_leader(
+    client: &Client,
+    error: &ClientError,
+    last: Option<&Observation>,
+) -> (Diagnosis, Vec<NodeReport>) {
     let is_outage = matches!(error, ClientError::Unavailable { .. });
     let Some(leaderless) = (if is_outage { client.admin().leaderless().await } else { None }) else {
         let known = last.iter().flat_map(|last| &last.members);

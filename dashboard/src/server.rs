@@ -2,9 +2,9 @@
 
 use super::access::{Admission, Denial, Gate};
 use super::lookup::Lookups;
+use super::observation::Observation;
 use super::page::{self, Context, notice};
 use super::route::Route;
-use super::snapshot::Snapshot;
 use axum::Router;
 use axum::extract::State;
 use axum::http::header::{ALLOW, CONTENT_TYPE, SET_COOKIE};
@@ -39,7 +39,7 @@ const ASSETS: [(&str, &str, &str); 3] = [
 /// Everything that a response needs.
 pub struct Site {
     pub gate: Gate,
-    pub snapshots: watch::Receiver<Arc<Snapshot>>,
+    pub observations: watch::Receiver<Arc<Observation>>,
     pub lookups: Lookups,
     pub clock: Arc<dyn WallClock>,
 }
@@ -51,9 +51,9 @@ impl Site {
     }
 
     async fn page(&self, route: &Route) -> Response {
-        let snapshot = self.snapshots.borrow().clone();
-        let lookup = self.lookups.get(route, &snapshot).await;
-        let context = Context { snapshot: &snapshot, now: self.clock.now() };
+        let observation = self.observations.borrow().clone();
+        let lookup = self.lookups.get(route, &observation).await;
+        let context = Context { observation: &observation, now: self.clock.now() };
         html(StatusCode::OK, page::render(context, route, lookup.as_deref()))
     }
 }

@@ -3,7 +3,7 @@
 use crate::dirty::{DirtyBytes, FilePart};
 use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
-use dfs_client::{Client, DownloadRequest, FileReader, FileSnapshot, Source};
+use dfs_client::{Client, DownloadRequest, FileReader, FileRevision, Source};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
 use dfs_transport::world::Lane;
@@ -33,7 +33,7 @@ pub struct BaseReader {
 
 impl BaseReader {
     /// Starts to read, unless all parts have changed.
-    pub fn start(client: &Client, base: &Arc<FileSnapshot>, parts: &[FilePart]) -> Option<BaseReader> {
+    pub fn start(client: &Client, base: &Arc<FileRevision>, parts: &[FilePart]) -> Option<BaseReader> {
         let mut spans: Vec<FileSpan> = Vec::new();
         for (span, _) in parts.iter().filter(|(_, bytes)| bytes.is_none()) {
             match spans.last_mut().filter(|last| span.offset - last.end() < BLOCK_BYTES.into()) {
@@ -44,7 +44,7 @@ impl BaseReader {
         spans.first()?;
         let request = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
         Some(BaseReader {
-            reader: client.read_snapshot(Arc::clone(base), spans.clone(), &request),
+            reader: client.read_revision(Arc::clone(base), spans.clone(), &request),
             spans: spans.into(),
         })
     }

@@ -17,7 +17,7 @@ pub use write_back::{OnFailure, StoreProgress};
 
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use dfs_client::{FileInfo, FileSnapshot, InodeId, Rights};
+use dfs_client::{FileInfo, FileRevision, InodeId, Rights};
 use dfs_core::id::CommitNumber;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{Acl, DEFAULT_ACL, FileMode, posix_mode};
@@ -135,7 +135,7 @@ impl InodeState {
     /// Returns the state of what a request from the time `asked` has found.
     pub fn found(entry: &ListEntry, asked: Instant) -> InodeState {
         let (life, attributes) = match entry {
-            ListEntry::File(info) => (Life::Stored(FileSnapshot::new(info.clone())), info.attributes),
+            ListEntry::File(info) => (Life::Stored(FileRevision::new(info.clone())), info.attributes),
             ListEntry::Directory(info) => (Life::Directory, info.attributes),
         };
         let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), life, attributes, asked) };
@@ -148,7 +148,7 @@ impl InodeState {
         matches!(self.life, Life::Directory)
     }
 
-    pub fn file(&self) -> Option<&Arc<FileSnapshot>> {
+    pub fn file(&self) -> Option<&Arc<FileRevision>> {
         self.life.content()
     }
 
@@ -161,7 +161,7 @@ impl InodeState {
     }
 
     /// Returns the content that has the bytes outside of the dirty ranges, unless it is empty.
-    pub fn base(&self) -> Option<&Arc<FileSnapshot>> {
+    pub fn base(&self) -> Option<&Arc<FileRevision>> {
         self.file().filter(|base| !self.pending.replaces && base.info.size > 0)
     }
 
@@ -353,12 +353,12 @@ impl InodeState {
         if self.file().is_some_and(|known| known.info.revision() == info.revision()) {
             self.handle_merged(info);
         } else {
-            self.set_content(FileSnapshot::new(info));
+            self.set_content(FileRevision::new(info));
         }
     }
 
     /// Sets the stored content, which the kernel has not cached.
-    pub fn set_content(&mut self, content: Arc<FileSnapshot>) {
+    pub fn set_content(&mut self, content: Arc<FileRevision>) {
         self.newest = self.newest.max(self.file().map(|known| known.info.commit));
         self.life.handle_content(content);
         self.generation += 1;
@@ -395,7 +395,7 @@ impl InodeState {
             .file()
             .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
         {
-            self.life.handle_content(FileSnapshot::new(info));
+            self.life.handle_content(FileRevision::new(info));
         }
     }
 
@@ -437,7 +437,7 @@ impl InodeState {
     /// Frees the memory of the list of extents. The next read requests it again.
     pub fn forget_extents(&mut self) {
         if let Some(file) = self.file() {
-            self.life.handle_content(FileSnapshot::new(file.info.clone()));
+            self.life.handle_content(FileRevision::new(file.info.clone()));
         }
     }
 }

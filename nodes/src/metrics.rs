@@ -5,7 +5,7 @@
 //! several nodes can run in one process.
 
 mod quota;
-mod snapshot;
+mod set;
 pub mod targets;
 
 use crate::parts::{NodeParts, RoleParts};
@@ -22,7 +22,7 @@ use dfs_engine::disk::Disk;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::Rejection;
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
-use snapshot::MetricsSnapshot;
+use set::MetricSet;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,7 +37,7 @@ const SPACE_WITHIN: Duration = Duration::from_secs(1);
 impl NodeParts {
     /// Returns all current metrics of the node in Prometheus' text format.
     pub async fn metrics(&self) -> String {
-        let mut metrics = MetricsSnapshot::default();
+        let mut metrics = MetricSet::default();
         self.process(&mut metrics);
         self.requests(&mut metrics);
         self.network(&mut metrics);
@@ -61,7 +61,7 @@ impl NodeParts {
         metrics.into_text()
     }
 
-    fn process(&self, metrics: &mut MetricsSnapshot) {
+    fn process(&self, metrics: &mut MetricSet) {
         let node = self.describe();
         let (role, id) = (node.role.word(), node.node.to_string());
         let version = node.build.version.to_string();
@@ -85,7 +85,7 @@ impl NodeParts {
         }
     }
 
-    fn requests(&self, metrics: &mut MetricsSnapshot) {
+    fn requests(&self, metrics: &mut MetricSet) {
         let methods = self.meter.methods();
         let family = metrics.family(Counter, "dfs_requests_total", "Finished requests by outcome.");
         for method in &methods {
@@ -134,7 +134,7 @@ impl NodeParts {
         metrics.labelled(Gauge, "dfs_permits_limit", "Permits of the pool.", "pool", limits);
     }
 
-    fn network(&self, metrics: &mut MetricsSnapshot) {
+    fn network(&self, metrics: &mut MetricSet) {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
         metrics.labelled(Counter, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
@@ -149,7 +149,7 @@ impl NodeParts {
         metrics.labelled(Counter, "dfs_endpoint_rejections_total", help, "reason", rejections);
     }
 
-    async fn disk(&self, metrics: &mut MetricsSnapshot) {
+    async fn disk(&self, metrics: &mut MetricSet) {
         let meter = &self.disk.meter;
         let bytes = [("read", &meter.read_bytes), ("write", &meter.written_bytes)];
         let bytes = bytes.map(|(operation, bytes)| (operation, bytes.load(Ordering::Relaxed)));
@@ -170,7 +170,7 @@ impl NodeParts {
     }
 }
 
-fn raft(metrics: &mut MetricsSnapshot, raft: &RaftHandle) {
+fn raft(metrics: &mut MetricSet, raft: &RaftHandle) {
     let (state, progress) = (raft.state(), raft.log_progress());
     let leads = raft.check_leadership().is_ok();
     let known = state.leader.is_some() && (leads || !state.leads());
@@ -180,7 +180,11 @@ fn raft(metrics: &mut MetricsSnapshot, raft: &RaftHandle) {
     metrics.gauge("dfs_raft_last_index", "The last log entry.", progress.last.unwrap_or(0));
     metrics.gauge("dfs_raft_commit_index", "The last committed log entry.", progress.committed.unwrap_or(0));
     metrics.gauge("dfs_raft_applied_index", "The last applied log entry.", state.applied);
-    metrics.gauge("dfs_raft_snapshot_index", "The last log entry in the snapshot.", progress.snapshot.unwrap_or(0));
+    metrics.gauge(
+        "dfs_raft_snapshot_index",
+        "The last log entry in the Raft snapshot.",
+        progress.snapshot.unwrap_or(0),
+    );
     metrics.gauge("dfs_raft_purged_index", "The last log entry that was purged.", progress.purged.unwrap_or(0));
     let differing = raft.differing_members().len();
     metrics.gauge("dfs_raft_members_differing", "Members with other metadata than the others.", differing);
@@ -200,7 +204,7 @@ fn raft(metrics: &mut MetricsSnapshot, raft: &RaftHandle) {
 
 /// Adds the metrics about the whole cluster. Called only on the leader. Adds nothing if the leader cannot provide
 /// them within [`OVERVIEW_WITHIN`].
-async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
+async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     let Ok(cluster) = namespace.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
     let (alive, suspect, dead) = (cluster.storage_alive, cluster.storage_suspect, cluster.storage_dead);
     let unknown = cluster.storage_nodes.saturating_sub(alive + suspect + dead);
@@ -246,7 +250,7 @@ async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
 }
 
 /// Adds the hosts, disks and nodes that are down. Each cause is in one metric, and nothing that is in maintenance.
-fn hosts(metrics: &mut MetricsSnapshot, cluster: &ClusterSummary) {
+fn hosts(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     let (mut down, mut failed) = (Vec::new(), Vec::new());
     for problem in &cluster.problems {
         match problem {
@@ -299,7 +303,7 @@ fn hosts(metrics: &mut MetricsSnapshot, cluster: &ClusterSummary) {
 
 /// Adds how many chunk copies are missing and how many are being made. A new leader leaves these values out until the
 /// storage nodes had enough time to report.
-fn repair(metrics: &mut MetricsSnapshot, repair: &RepairSummary) {
+fn repair(metrics: &mut MetricSet, repair: &RepairSummary) {
     let mut write = |kind, name, help, value: u64| {
         metrics.optional(kind, name, help, repair.listened.then_some(value));
     };
@@ -326,7 +330,7 @@ fn repair(metrics: &mut MetricsSnapshot, repair: &RepairSummary) {
     write(Counter, "dfs_repair_unindexed_groups_total", help, repair.unindexed_groups);
 }
 
-fn chunks(metrics: &mut MetricsSnapshot, node: &StorageNode) {
+fn chunks(metrics: &mut MetricSet, node: &StorageNode) {
     let load = node.store.load();
     metrics.gauge("dfs_store_capacity_bytes", "Size of the chunk store's file system.", load.capacity_bytes);
     metrics.gauge("dfs_store_available_bytes", "Free bytes for chunks.", load.available_bytes);
@@ -346,7 +350,7 @@ fn chunks(metrics: &mut MetricsSnapshot, node: &StorageNode) {
     metrics.gauge("dfs_pending_copies", "Copies that this node has yet to make on others.", node.replicator.pending());
 }
 
-fn heartbeats(metrics: &mut MetricsSnapshot, meter: &HeartbeatMeter) {
+fn heartbeats(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
     let answered = meter.answered.distribution();
     let outcomes = [("done", answered.count()), ("failed", meter.failed.load(Ordering::Relaxed))];
     metrics.labelled(Counter, "dfs_heartbeats_total", "Heartbeats to the metadata leader.", "outcome", outcomes);
@@ -354,7 +358,7 @@ fn heartbeats(metrics: &mut MetricsSnapshot, meter: &HeartbeatMeter) {
     metrics.optional(Histogram, "dfs_heartbeat_duration_seconds", help, Some(answered));
 }
 
-fn transfers(metrics: &mut MetricsSnapshot, traffic: Traffic) {
+fn transfers(metrics: &mut MetricSet, traffic: Traffic) {
     let kinds = [("read", traffic.reads), ("write", traffic.writes), ("repair", traffic.repairs)];
     let help = "Completed transfers of chunks: reads and writes of clients, and copies that the leader has ordered.";
     metrics.labelled(Counter, "dfs_transfers_total", help, "kind", kinds.map(|(kind, totals)| (kind, totals.count)));

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, blocking, to_read};
-use dfs_client::{Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Source, SparseLayout};
+use dfs_client::{Client, ClientError, DownloadRequest, FileReader, FileRevision, FileSource, Source, SparseLayout};
 use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, HOLE_BYTES_MIN, HOLES_MAX};
 use dfs_core::range::FileSpan;
@@ -145,7 +145,7 @@ impl Source for StoredSource<'_> {
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
         let StoredFile { client, info } = self.file;
         let reader = self.reader.get_or_insert_with(|| {
-            client.read_snapshot(FileSnapshot::new(info.clone()), self.data.clone(), &DownloadRequest::default())
+            client.read_revision(FileRevision::new(info.clone()), self.data.clone(), &DownloadRequest::default())
         });
         Ok(reader.next_up_to(max).await.map_err(io::Error::other)?.unwrap_or_default())
     }

@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::{NodeMode, RaiseLevel, TakeSnapshot};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pause between two questions whether a snapshot is complete.
+/// Pause between two questions whether a Raft snapshot is complete.
 const SNAPSHOT_POLL: Duration = Duration::from_millis(250);
 
 /// The format level of a cluster, and the builds of its nodes.
@@ -52,8 +52,8 @@ impl Admin {
         Ok(UpgradeStatus { level, nodes: metadata.chain(storage).collect() })
     }
 
-    /// Lets the metadata leader write a snapshot with all changes so far, and waits for it.
-    pub async fn take_snapshot(&self) -> Result<(), ClientError> {
+    /// Lets the metadata leader write a Raft snapshot with all changes so far, and waits for it.
+    pub async fn take_raft_snapshot(&self) -> Result<(), ClientError> {
         let request = TakeSnapshot { index: self.status().await?.applied };
         while !self.0.leader.ask(&request, Subject::Cluster).await? {
             sleep(SNAPSHOT_POLL).await;

@@ -1,7 +1,7 @@
 //! What a mount needs: writes of many ranges at once, and reads of one revision.
 
 use super::Client;
-use crate::download::{DownloadRequest, FileReader, FileSnapshot, SpanKind};
+use crate::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
 use crate::error::ClientError;
 use crate::source::Source;
 use crate::upload::{self, StageRequest, StagedUpload};
@@ -34,21 +34,21 @@ impl Client {
 
     /// Reads ranges of a file, one after the other. Bytes beyond its end are zero. The request's `range` is ignored.
     #[must_use]
-    pub fn read_snapshot(
+    pub fn read_revision(
         &self,
-        file: Arc<FileSnapshot>,
+        file: Arc<FileRevision>,
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
     ) -> FileReader {
         self.read_located(file, GroupPage::default(), spans, request)
     }
 
-    /// Like [`Client::read_snapshot`], with the locations that [`Tree::open`](crate::Tree::open) has returned for this file. That
+    /// Like [`Client::read_revision`], with the locations that [`Tree::open`](crate::Tree::open) has returned for this file. That
     /// saves a request. Locations that are empty or outdated are requested again.
     #[must_use]
     pub fn read_located(
         &self,
-        file: Arc<FileSnapshot>,
+        file: Arc<FileRevision>,
         locations: GroupPage,
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
@@ -56,13 +56,13 @@ impl Client {
         FileReader::new(Arc::clone(&self.context), file, locations, spans, request)
     }
 
-    /// Returns the offset of the first hole or the first data in a range of a snapshot. Bytes beyond its end are a hole.
+    /// Returns the offset of the first hole or the first data in a range of a revision. Bytes beyond its end are a hole.
     ///
     /// # Errors
     /// The revision no longer exists.
-    pub async fn find_in_snapshot(
+    pub async fn find_in_revision(
         &self,
-        file: &FileSnapshot,
+        file: &FileRevision,
         span: FileSpan,
         kind: SpanKind,
     ) -> Result<Option<u64>, ClientError> {

@@ -4,8 +4,8 @@
 //! metadata leader has for it. Where the file has a hole, the copy must have zeros.
 
 use super::locations::Locations;
+use super::revision::{FileRevision, list_page};
 use super::segment::{Segment, segments};
-use super::snapshot::{FileSnapshot, list_page};
 use super::{CHUNKS_PER_PAGE, chunk_index};
 use crate::context::ClientContext;
 use crate::error::ClientError;
@@ -36,7 +36,7 @@ pub(crate) async fn verified_prefix(
     mut copy: impl LocalCopy,
 ) -> Result<u64, ClientError> {
     let (mut verified, mut position, mut begun) = (0, 0, None::<BegunChunk>);
-    let extents = FileSnapshot::new(file.clone()).all_extents(client).await?;
+    let extents = FileRevision::new(file.clone()).all_extents(client).await?;
     let mut page: Option<((BlobNumber, u32), Locations)> = None;
     for segment in segments(&extents, FileSpan { offset: 0, length: file.size }) {
         let (blob, blob_size, chunk_size, span) = match segment {

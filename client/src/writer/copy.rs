@@ -4,7 +4,7 @@ use super::FileChange;
 use super::merge::stage_from_file;
 use super::upload::{ExpectedName, Replace};
 use crate::context::ClientContext;
-use crate::download::{FileSnapshot, list_all};
+use crate::download::{FileRevision, list_all};
 use crate::error::ClientError;
 use crate::tree::Tree;
 use crate::upload::StagedUpload;
@@ -75,7 +75,7 @@ impl FileChange for FileCopy<'_> {
             return Ok(staged.clone());
         }
         let (source, target) =
-            (FileSnapshot::new(self.source.clone()), self.to.replace.upload_target(self.to.path.clone()));
+            (FileRevision::new(self.source.clone()), self.to.replace.upload_target(self.to.path.clone()));
         let staged = Box::pin(stage_from_file(self.client, source, &self.ranges, target)).await?;
         Ok(self.staged.insert(staged).clone())
     }

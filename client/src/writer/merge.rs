@@ -5,7 +5,7 @@
 
 use super::{FileChange, FileWriter, Merging};
 use crate::context::ClientContext;
-use crate::download::{DownloadRequest, FileReader, FileSnapshot, list_page};
+use crate::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use crate::error::{ClientError, ErrorKind};
 use crate::source::ReaderSource;
 use crate::tree::Tree;
@@ -79,7 +79,7 @@ pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: Fi
             let ranges = Vec::from_iter(span.overlap((0..file.size).into()).map(EditedRange::hole));
             let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
             writer
-                .write(&mut Rewrite { client, file: FileSnapshot::new(file), commit, staged: StagedUpload::default() })
+                .write(&mut Rewrite { client, file: FileRevision::new(file), commit, staged: StagedUpload::default() })
                 .await?;
         }
         Ok(None)
@@ -193,7 +193,7 @@ impl Merger<'_> {
         let commit = Commit { base, ranges, mode: CommitMode::Merge, ..whole };
         let mut step = Rewrite {
             client: self.client,
-            file: FileSnapshot::new(self.file.clone()),
+            file: FileRevision::new(self.file.clone()),
             commit,
             staged: StagedUpload::default(),
         };
@@ -207,10 +207,10 @@ impl Merger<'_> {
     }
 }
 
-/// A commit whose uploaded ranges get the bytes that a snapshot has there.
+/// A commit whose uploaded ranges get the bytes that a revision has there.
 struct Rewrite<'a> {
     client: &'a Arc<ClientContext>,
-    file: Arc<FileSnapshot>,
+    file: Arc<FileRevision>,
     commit: Commit<()>,
     /// The upload of the last round.
     staged: StagedUpload,
@@ -241,7 +241,7 @@ impl FileChange for Rewrite<'_> {
 /// Uploads the bytes that a file has in the uploaded ones of these ranges.
 pub(super) async fn stage_from_file(
     client: &Arc<ClientContext>,
-    file: Arc<FileSnapshot>,
+    file: Arc<FileRevision>,
     ranges: &[EditedRange],
     target: UploadTarget,
 ) -> Result<StagedUpload, ClientError> {

@@ -12,7 +12,7 @@ use maud::{Markup, html};
 const ROWS_MAX: usize = 100;
 
 pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
-    let all = context.snapshot.events.iter().rev();
+    let all = context.observation.events.iter().rev();
     let mut older = all.filter(|(number, _)| before.is_none_or(|before| *number < before));
     let shown: Vec<_> = older.by_ref().take(ROWS_MAX).collect();
     let next = older.next().map(|(number, _)| Route::Events { before: Some(number + 1) });

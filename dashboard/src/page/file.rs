@@ -69,7 +69,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
     }
     let nodes: BTreeSet<NodeId> =
         chunks.iter().flat_map(|chunk| [&chunk.holders, &chunk.damaged]).flatten().copied().collect();
-    let known = |node: NodeId| context.snapshot.storage_node(node);
+    let known = |node: NodeId| context.observation.storage_node(node);
     let is_live = |node: NodeId| known(node).is_some_and(|node| node.health != Health::Dead);
     let live = |chunk: &MappedChunk| chunk.holders.iter().filter(|node| is_live(**node)).count();
     let wanted = usize::from(file.replication.max(1));
@@ -135,7 +135,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
 fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
     let rows = html! {
         @for (verdict, node) in chunk.nodes.iter().take(NODES_MAX) {
-            @let known = context.snapshot.storage_node(*node);
+            @let known = context.observation.storage_node(*node);
             tr {
                 th scope="row" { (node_link(NodeName::storage(*node))) }
                 td.optional { @if let Some(known) = known { (dfs_client::report::words::place(known)) } }

@@ -35,11 +35,11 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         Route::Trash { .. } => Route::TRASH,
         _ => Route::ROOT,
     };
-    let at_risk = context.snapshot.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
+    let at_risk = context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
     let at_risk = if at_risk > 0 { format!("At risk ({})", grouped(at_risk)) } else { "At risk".to_owned() };
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
     let lists = [("Browse", Route::ROOT), (at_risk.as_str(), Route::AtRisk), ("Trash", Route::TRASH)];
-    let is_shown = |link: &Route| context.snapshot.is_observer || *link != Route::AtRisk;
+    let is_shown = |link: &Route| context.observation.is_observer || *link != Route::AtRisk;
     html! {
         div.title {
             div {
@@ -110,7 +110,7 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
 }
 
 pub fn at_risk(context: Context<'_>) -> Markup {
-    let Some(report) = &context.snapshot.report else { return html! {} };
+    let Some(report) = &context.observation.report else { return html! {} };
     let Some(degraded) = &report.degraded else {
         return context
             .aged(html! { div.card { (empty("Not known yet", "The leader is searching for missing copies.")) } });
@@ -182,7 +182,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
         @else if next.is_none() { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }
         (pager([("First items", (*route != Route::TRASH).then_some(Route::TRASH)), ("Next items", next)]))
     };
-    let total = context.snapshot.report.as_ref().map(|report| ByteCount(report.summary.restorable_bytes));
+    let total = context.observation.report.as_ref().map(|report| ByteCount(report.summary.restorable_bytes));
     card("Deleted and replaced files", html! { @if let Some(total) = total { (total) " can be restored" } }, body)
 }
 

@@ -23,10 +23,10 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
         let unknown = empty("This node is not known", "It may have been removed.");
         return html! { div.title { h1 { (name) } } (context.outage_notice()) div.card { (unknown) } };
     };
-    let snapshot = context.snapshot;
-    let storage = snapshot.storage_node(name.id).filter(|_| name.role == Role::Storage);
-    let member = snapshot.metadata_node(name.id).filter(|_| name.role == Role::Metadata);
-    let history = snapshot.events.iter().rev().filter(|(_, event)| is_about(&event.decision, name)).take(EVENTS_MAX);
+    let observation = context.observation;
+    let storage = observation.storage_node(name.id).filter(|_| name.role == Role::Storage);
+    let member = observation.metadata_node(name.id).filter(|_| name.role == Role::Metadata);
+    let history = observation.events.iter().rev().filter(|(_, event)| is_about(&event.decision, name)).take(EVENTS_MAX);
     let known = storage.map(storage_facts).or_else(|| member.map(|member| member_facts(context, member)));
     let (process, tree) = match &report.description {
         Ok(description) => (process(context, description), supervision_tree(description)),
@@ -38,7 +38,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     html! {
         div.title {
             h1 { (name) }
-            @if snapshot.has_leader {
+            @if observation.has_leader {
                 @if let Some(node) = storage { (storage_badge(node)) }
                 @if let Some(node) = member { (member_badge(node)) }
             }

@@ -18,7 +18,7 @@ use maud::{Markup, html};
 const LONG_TABLE_ROWS: usize = 20;
 
 pub fn page(context: Context<'_>) -> Markup {
-    let nodes = context.snapshot.report.as_ref().map(|report| &report.nodes);
+    let nodes = context.observation.report.as_ref().map(|report| &report.nodes);
     html! {
         div.title { h1 { "Nodes" } }
         (members(context))
@@ -31,10 +31,10 @@ pub fn page(context: Context<'_>) -> Markup {
 
 /// Shows the metadata nodes. Without a leader, it shows what each one says about itself.
 pub fn members(context: Context<'_>) -> Markup {
-    let snapshot = context.snapshot;
+    let observation = context.observation;
     let rows = html! {
-        @for member in &snapshot.members {
-            @let known = snapshot.metadata_node(member.name.id).filter(|_| snapshot.has_leader);
+        @for member in &observation.members {
+            @let known = observation.metadata_node(member.name.id).filter(|_| observation.has_leader);
             @let own = member.description.as_ref().ok();
             @let index = own.and_then(|own| own.work.log_index).or(known.and_then(|known| known.matched));
             tr {
@@ -46,7 +46,7 @@ pub fn members(context: Context<'_>) -> Markup {
                     }
                 }
                 td.number { @if let Some(known) = known { (lag(context, known)) } @else { (unknown()) } }
-                td.number.optional[snapshot.has_leader] {
+                td.number.optional[observation.has_leader] {
                     @if let Some(index) = index { (grouped(index)) } @else { (unknown()) }
                 }
                 td.minor { (member.address) }
@@ -61,13 +61,13 @@ pub fn members(context: Context<'_>) -> Markup {
         ("Node", ""),
         ("State", ""),
         ("Lag", "number"),
-        ("Log index", if snapshot.has_leader { "number optional" } else { "number" }),
+        ("Log index", if observation.has_leader { "number optional" } else { "number" }),
         ("Address", "minor"),
         ("Certificate", "optional"),
         ("Version", "optional"),
     ];
-    let aside = match &snapshot.report {
-        Some(report) if snapshot.has_leader => format!("Raft members in term {}", report.summary.term),
+    let aside = match &observation.report {
+        Some(report) if observation.has_leader => format!("Raft members in term {}", report.summary.term),
         _ => "What each Raft member says".to_owned(),
     };
     card("Metadata nodes", aside, table("Metadata nodes", &headings, rows))
@@ -88,7 +88,7 @@ pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
 
 /// Shows how many log entries a member has less than the member that has the most.
 pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
-    let members = context.snapshot.report.iter().flat_map(|report| &report.nodes.metadata);
+    let members = context.observation.report.iter().flat_map(|report| &report.nodes.metadata);
     match node.matched.zip(members.filter_map(|member| member.matched).max()) {
         Some((own, most)) => html! { (counted(most.saturating_sub(own), "entry", "entries")) },
         None => unknown(),

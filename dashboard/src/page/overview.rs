@@ -6,8 +6,8 @@ use super::element::{bar, card, counted, grouped, node_link, space_bar};
 use super::tone::Tone;
 use super::{Context, events, nodes, repair};
 use crate::growth::Forecast;
+use crate::observation::LeaderReport;
 use crate::route::Route;
-use crate::snapshot::LeaderReport;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
 use dfs_core::id::NodeName;
 use dfs_core::traffic::{TrafficRates, TransferRate};
@@ -19,11 +19,11 @@ use maud::{Markup, html};
 const EVENTS_SHOWN: usize = 6;
 
 pub fn page(context: Context<'_>) -> Markup {
-    let snapshot = context.snapshot;
+    let observation = context.observation;
     html! {
-        (verdict(&snapshot.diagnosis))
-        @if !snapshot.has_leader { (nodes::members(context)) (context.outage_notice()) }
-        @if let Some(report) = &snapshot.report { (context.aged(figures(context, report))) }
+        (verdict(&observation.diagnosis))
+        @if !observation.has_leader { (nodes::members(context)) (context.outage_notice()) }
+        @if let Some(report) = &observation.report { (context.aged(figures(context, report))) }
     }
 }
 
@@ -60,9 +60,9 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
 }
 
 fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
-    let latest = context.snapshot.events.iter().rev().take(EVENTS_SHOWN);
+    let latest = context.observation.events.iter().rev().take(EVENTS_SHOWN);
     html! {
-        div.tiles { (tiles(&report.summary, context.snapshot.growth.forecast(report.summary.usable.free_bytes))) }
+        div.tiles { (tiles(&report.summary, context.observation.growth.forecast(report.summary.usable.free_bytes))) }
         div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) }
         (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest)))
     }
@@ -130,7 +130,7 @@ fn charts(context: Context<'_>) -> Markup {
         };
         let series = kinds.iter().map(|&(label, kind)| Series {
             label,
-            points: context.snapshot.traffic.series(context.now, |rates| value(kind(rates))),
+            points: context.observation.traffic.series(context.now, |rates| value(kind(rates))),
         });
         chart(title, unit, &series.collect::<Vec<_>>())
     };

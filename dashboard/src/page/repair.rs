@@ -3,8 +3,8 @@
 use super::command::advice;
 use super::element::{bar, card, counted, facts, grouped, rounded, time_of_day};
 use super::tone::Tone;
+use crate::observation::LeaderReport;
 use crate::route::Route;
-use crate::snapshot::LeaderReport;
 use dfs_client::report::words;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::unit::ByteCount;

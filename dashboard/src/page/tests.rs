@@ -2,7 +2,7 @@ use super::*;
 use crate::chunk_map::{ChunkMap, MappedChunk};
 use crate::growth::Growth;
 use crate::history::TrafficHistory;
-use crate::snapshot::LeaderReport;
+use crate::observation::LeaderReport;
 use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const NOW: WallTime = WallTime(1_800_000_000_000);
 
 /// Returns a cluster in trouble with this many storage nodes. All names are `name`.
-fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
+fn observation(storage_nodes: u64, name: &str) -> Observation {
     let location = Location { zone: name.to_owned(), rack: name.to_owned(), host: name.to_owned() };
     let storage = (1..=storage_nodes).map(|node| StorageNodeInfo {
         location: location.clone(),
@@ -71,7 +71,7 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
     let mut growth = Growth::default();
     growth.record(WallTime(NOW.0 - 3_600_000), 0);
     growth.record(NOW, 1 << 20);
-    Snapshot {
+    Observation {
         growth,
         at: NOW,
         diagnosis: Diagnosis::of(&summary),
@@ -151,16 +151,16 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         .collect()
 }
 
-fn shown(snapshot: &Snapshot, (route, lookup): &(Route, Option<Lookup>)) -> String {
-    render(Context { snapshot, now: WallTime(NOW.0 + 42_000) }, route, lookup.as_ref()).into_string()
+fn shown(observation: &Observation, (route, lookup): &(Route, Option<Lookup>)) -> String {
+    render(Context { observation, now: WallTime(NOW.0 + 42_000) }, route, lookup.as_ref()).into_string()
 }
 
 #[test]
 fn no_name_of_a_file_or_zone_becomes_markup() {
     let name = "\"'><script>alert(1)";
-    let snapshot = snapshot(3, name);
+    let observation = observation(3, name);
     for page in pages(name) {
-        let html = shown(&snapshot, &page);
+        let html = shown(&observation, &page);
         assert_eq!(html.matches("<script").count(), 1, "{}: {html}", page.0);
         assert!(!html.contains(" style="), "the content security policy forbids inline styles: {}", page.0);
         let has_names = page.0 != Route::Node("metadata-2".parse().unwrap());
@@ -170,8 +170,8 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
 
 #[test]
 fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_cluster_is_full() {
-    let snapshot = snapshot(3, "h4");
-    let all = [Route::Overview, Route::Nodes].map(|route| shown(&snapshot, &(route, None))).concat();
+    let observation = observation(3, "h4");
+    let all = [Route::Overview, Route::Nodes].map(|route| shown(&observation, &(route, None))).concat();
     for part in ["<th scope=\"row\">h4</th>", "/mnt/h41", "/mnt/h42: ", "gateway-7", "ull in "] {
         assert!(all.contains(part), "{part}: {all}");
     }
@@ -179,8 +179,8 @@ fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_
 
 #[test]
 fn every_command_to_copy_is_valid() {
-    let snapshot = snapshot(3, "-a");
-    let all: String = pages("-a").iter().map(|page| shown(&snapshot, page)).collect();
+    let observation = observation(3, "-a");
+    let all: String = pages("-a").iter().map(|page| shown(&observation, page)).collect();
     let commands: Vec<&str> =
         all.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
     assert!(commands.len() > 20, "{commands:?}");
@@ -191,18 +191,18 @@ fn every_command_to_copy_is_valid() {
 
 #[test]
 fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
-    let outage = Snapshot { has_leader: false, ..snapshot(3, "a") };
+    let outage = Observation { has_leader: false, ..observation(3, "a") };
     for page in pages("a") {
         let html = shown(&outage, &page);
         assert!(html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""), "{}", page.0);
-        let html = shown(&Snapshot { report: None, ..outage.clone() }, &(page.0, None));
+        let html = shown(&Observation { report: None, ..outage.clone() }, &(page.0, None));
         assert!(html.contains("Only a leader knows"), "{html}");
     }
 }
 
 #[test]
 fn a_user_who_is_no_observer_sees_only_its_files() {
-    let restricted = Snapshot { is_observer: false, report: None, members: Vec::new(), ..snapshot(3, "a") };
+    let restricted = Observation { is_observer: false, report: None, members: Vec::new(), ..observation(3, "a") };
     let details = Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
     let others = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
     for page in others.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
@@ -219,11 +219,11 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
 /// Measures the CPU time of this thread, which does not depend on the load of the machine.
 #[test]
 fn a_page_of_a_thousand_nodes_takes_at_most_200_ms() {
-    let snapshot = snapshot(1000, "a");
+    let observation = observation(1000, "a");
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
     for page in pages("a") {
         let before = used();
-        let html = shown(&snapshot, &page);
+        let html = shown(&observation, &page);
         let took = used() - before;
         println!("{}: {took:?}, {} bytes", page.0, html.len());
         assert!(took < Duration::from_millis(200), "{} took {took:?}", page.0);

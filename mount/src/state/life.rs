@@ -12,7 +12,7 @@
 //!
 //! No match in this file has a wildcard, so a new state does not compile until it has an answer to each question.
 
-use dfs_client::{FilePath, FileSnapshot};
+use dfs_client::{FilePath, FileRevision};
 use std::sync::Arc;
 
 /// What the cluster has of an inode, and so where its next commit goes.
@@ -25,11 +25,11 @@ pub enum Life {
     /// A file that is not stored and has no name. It is stored only to free memory, or to be linked.
     Nameless,
     /// A file of the cluster. Commits change it in place.
-    Stored(Arc<FileSnapshot>),
+    Stored(Arc<FileRevision>),
     /// The next version of a file in a bucket with versioning. Only this mount has it under its name.
     Draft(Draft),
     /// A version that programs have open for writing. Their next change begins a draft for this name.
-    Published(FilePath, Arc<FileSnapshot>),
+    Published(FilePath, Arc<FileRevision>),
     /// A draft that was unlinked or has lost changes. It is never published.
     Abandoned(DraftBase),
 }
@@ -68,9 +68,9 @@ pub enum DraftOrigin {
 pub enum DraftBase {
     Empty,
     /// A version. Its bytes never change.
-    Version(Arc<FileSnapshot>),
+    Version(Arc<FileRevision>),
     /// An inode without a name, which commits change in place.
-    Staged(Arc<FileSnapshot>),
+    Staged(Arc<FileRevision>),
 }
 
 /// Who knows the name of an inode.
@@ -85,14 +85,14 @@ pub enum Naming<'a> {
 }
 
 impl DraftBase {
-    fn content(&self) -> Option<&Arc<FileSnapshot>> {
+    fn content(&self) -> Option<&Arc<FileRevision>> {
         match self {
             DraftBase::Empty => None,
             DraftBase::Version(content) | DraftBase::Staged(content) => Some(content),
         }
     }
 
-    fn with_content(self, content: Arc<FileSnapshot>) -> DraftBase {
+    fn with_content(self, content: Arc<FileRevision>) -> DraftBase {
         match self {
             DraftBase::Empty | DraftBase::Version(_) => DraftBase::Version(content),
             DraftBase::Staged(_) => DraftBase::Staged(content),
@@ -102,7 +102,7 @@ impl DraftBase {
 
 impl Life {
     /// Returns the stored content of a file.
-    pub fn content(&self) -> Option<&Arc<FileSnapshot>> {
+    pub fn content(&self) -> Option<&Arc<FileRevision>> {
         match self {
             Life::Directory | Life::New(_) | Life::Nameless => None,
             Life::Stored(content) | Life::Published(_, content) => Some(content),
@@ -165,7 +165,7 @@ impl Life {
     }
 
     /// Takes over the content that the cluster has of the file.
-    pub(super) fn handle_content(&mut self, content: Arc<FileSnapshot>) {
+    pub(super) fn handle_content(&mut self, content: Arc<FileRevision>) {
         self.step(|life| match life {
             Life::Directory => life,
             Life::New(_) | Life::Nameless | Life::Stored(_) => Life::Stored(content),
@@ -176,7 +176,7 @@ impl Life {
     }
 
     /// Handles a commit of this mount, with its result. Unless it has published a draft, it has staged it.
-    pub(super) fn handle_commit(&mut self, content: Arc<FileSnapshot>, has_published: bool) {
+    pub(super) fn handle_commit(&mut self, content: Arc<FileRevision>, has_published: bool) {
         self.step(|life| match life {
             Life::Directory => life,
             Life::New(_) | Life::Nameless | Life::Stored(_) => Life::Stored(content),

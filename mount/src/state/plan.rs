@@ -2,7 +2,7 @@
 
 use super::{Draft, InodeState, Life, Naming, NewFile, PendingChanges};
 use crate::limit::STREAM_BYTES_MIN;
-use dfs_client::{FileInfo, FilePath, FileSnapshot};
+use dfs_client::{FileInfo, FilePath, FileRevision};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode, UploadTarget,
@@ -84,7 +84,7 @@ impl InodeState {
         let session = self.pending.session;
         self.id = file.inode;
         self.take_attributes(&file);
-        self.life.handle_commit(FileSnapshot::new(file), self.pending.publishes);
+        self.life.handle_commit(FileRevision::new(file), self.pending.publishes);
         (self.pending, self.generation, self.touched) = (PendingChanges::default(), generation, None);
         // A staged draft still depends on its locks.
         self.depend_on(session);

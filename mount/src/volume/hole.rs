@@ -41,7 +41,7 @@ impl Volume {
                 (state.pending.dirty.first_part(rest), state.base().cloned())
             };
             let found = match (bytes, base) {
-                (None, Some(base)) => self.client.find_in_snapshot(&base, part, kind).await.map_err(stale_errno)?,
+                (None, Some(base)) => self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?,
                 (None | Some(DirtyBytes::Zero), _) => (kind == SpanKind::Hole).then_some(part.offset),
                 (Some(_), _) => (kind == SpanKind::Data).then_some(part.offset),
             };

@@ -7,7 +7,7 @@ use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, PARALLEL, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::part_source::PartSource;
 use bytes::{Bytes, BytesMut};
-use dfs_client::{ClientError, DownloadRequest, FileReader, FileSnapshot, Source};
+use dfs_client::{ClientError, DownloadRequest, FileReader, FileRevision, Source};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
 use rustix::io::Errno;
@@ -32,7 +32,7 @@ pub struct ReadAhead {
 
 /// Where a read gets its bytes.
 enum ReadPlan {
-    Stored(Arc<FileSnapshot>, FileSpan),
+    Stored(Arc<FileRevision>, FileSpan),
     Changed(Box<PartSource>),
     /// The running upload has to end first.
     Streamed,
@@ -132,7 +132,7 @@ impl Volume {
     async fn read_stored(
         &self,
         file: &OpenFile,
-        base: Arc<FileSnapshot>,
+        base: Arc<FileRevision>,
         span: FileSpan,
     ) -> Result<Bytes, ClientError> {
         let mut ahead = file.read_ahead.lock().await;
@@ -155,7 +155,7 @@ impl Volume {
     /// Starts to read `span` and what follows it, if the `run` bytes before it were read in order and there is memory.
     fn start_reading_ahead(
         &self,
-        base: &Arc<FileSnapshot>,
+        base: &Arc<FileRevision>,
         span: FileSpan,
         run: u64,
     ) -> Option<(FileReader, OwnedSemaphorePermit)> {
@@ -171,7 +171,7 @@ impl Volume {
         Some((self.reader(Arc::clone(base), FileSpan { length, ..span }, &request), memory))
     }
 
-    fn reader(&self, file: Arc<FileSnapshot>, span: FileSpan, request: &DownloadRequest) -> FileReader {
+    fn reader(&self, file: Arc<FileRevision>, span: FileSpan, request: &DownloadRequest) -> FileReader {
         let locations = self.locations.lock().get(&file.info, Instant::now());
         self.client.read_located(file, locations, vec![span], request)
     }

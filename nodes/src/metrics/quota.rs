@@ -1,7 +1,7 @@
 //! The metrics of quotas. Only the leader has them.
 
 use super::OVERVIEW_WITHIN;
-use super::snapshot::MetricsSnapshot;
+use super::set::MetricSet;
 use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_core::wire::metadata::QuotaInfo;
 use prometheus_client::metrics::MetricType::Gauge;
@@ -24,7 +24,7 @@ const METRICS: [QuotaMetric; 6] = [
 ];
 
 /// Adds the metrics of quotas, unless the leader cannot read them within [`OVERVIEW_WITHIN`].
-pub async fn add(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
+pub async fn add(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     let (mut fullest, mut all, mut nearly_full) = (BTreeMap::new(), 0_u64, 0_u64);
     let read = namespace.for_each_quota(|info| {
         (all, nearly_full) = (all + 1, nearly_full + u64::from(info.is_nearly_full()));

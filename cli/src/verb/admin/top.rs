@@ -16,7 +16,7 @@ use dfs_client::{Client, ClientError, World};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{NodeDescription, RequestCount};
-use screen::{NodeActivity, NodeRow, Screen, Snapshot};
+use screen::{NodeActivity, NodeRow, Reading, Screen};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -72,12 +72,12 @@ impl TopArgs {
         measure(client, &mut samples).await?;
         for number in 0..self.count.unwrap_or(u64::MAX) {
             sleep(if number == 0 { self.interval / 4 } else { self.interval }).await;
-            let Snapshot { head, nodes } = match measure(client, &mut samples).await {
-                Err(error) if self.count.is_none() => Snapshot { head: format!("{error}\n"), nodes: Vec::new() },
-                snapshot => snapshot?,
+            let Reading { head, nodes } = match measure(client, &mut samples).await {
+                Err(error) if self.count.is_none() => Reading { head: format!("{error}\n"), nodes: Vec::new() },
+                reading => reading?,
             };
             let head = format!("{} UTC\n{head}", utc(world.wall_clock.now()));
-            screen.borrow_mut().update(Snapshot { head, nodes });
+            screen.borrow_mut().update(Reading { head, nodes });
             draw(&screen.borrow(), takes_keys)?;
         }
         Ok(())
@@ -107,7 +107,7 @@ fn draw(screen: &Screen, takes_keys: bool) -> Result<(), Failure> {
     print(terminal_size().map_or_else(|| screen.text() + "\n", |size| screen.frame(size, takes_keys)))
 }
 
-async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, ClientError> {
+async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, ClientError> {
     let (summary, known, settings) =
         tokio::try_join!(client.admin().status(), client.admin().nodes(), client.admin().settings())?;
     let roles = known.metadata.iter().map(|node| words::member_role(node).to_owned());
@@ -156,5 +156,5 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, Cli
         ("balance", words::balance_progress(&summary.repair)),
         ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
     ]);
-    Ok(Snapshot { head, nodes: rows })
+    Ok(Reading { head, nodes: rows })
 }

@@ -32,7 +32,7 @@ Examples:
   dfs-cli upgrade finalize
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
-It first takes a snapshot and a backup of the metadata. Afterwards, nodes of the earlier release no longer start; its clients keep working.";
+It first takes a Raft snapshot and a backup of the metadata. Afterwards, nodes of the earlier release no longer start; its clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -96,8 +96,8 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("start them with the new release, or remove them from the cluster"));
     }
-    note("taking a snapshot of the metadata");
-    client.admin().take_snapshot().await?;
+    note("taking a Raft snapshot of the metadata");
+    client.admin().take_raft_snapshot().await?;
     back_up(world, client, &backup.unwrap_or_else(|| format!("before-level-{next}.backup").into())).await?;
     client.admin().raise_level(next).await?;
     note(format_args!("the cluster has format level {next}"));

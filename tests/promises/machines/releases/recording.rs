@@ -29,7 +29,7 @@ async fn record_the_cluster_of_a_release() {
     site.s3("PUT", "/bucket/object").body("one").send().succeeds();
 
     let client = Client::connect(site.path("home/.config/dfs")).await.unwrap();
-    client.admin().take_snapshot().await.unwrap();
+    client.admin().take_raft_snapshot().await.unwrap();
     client.close().await;
 
     write_files(&site, "in-log");

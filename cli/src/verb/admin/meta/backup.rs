@@ -22,9 +22,9 @@ Example:
 
 The backup contains the names of all files and where their chunks are, but not their content. Three storage nodes also keep backups by themselves.";
 
-/// How often a backup starts again because the metadata leader has changed or has written a new snapshot.
+/// How often a backup starts again because the metadata leader has changed or has written a new Raft snapshot.
 const TRIES_MAX: u32 = 5;
-/// Pause before a backup starts again. The leader may be replacing a damaged snapshot.
+/// Pause before a backup starts again. The leader may be replacing a damaged Raft snapshot.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
@@ -69,7 +69,7 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
             Err(BackupError::File(cause)) => return Err(unwritable(cause)),
         }
     }
-    let text = "the metadata leader or its snapshot changed again and again during the backup; try again later";
+    let text = "the metadata leader or its Raft snapshot changed again and again during the backup; try again later";
     Err(Failure::new(FailureKind::Unavailable, text))
 }
 

@@ -11,7 +11,7 @@ const KEYS: &str = "q quit  p pause  j/k scroll  sort: n node, c CPU, m memory, 
 
 /// The state of the cluster at one moment.
 #[derive(Debug, Default)]
-pub struct Snapshot {
+pub struct Reading {
     /// The lines above the table.
     pub head: String,
     pub nodes: Vec<NodeRow>,
@@ -36,10 +36,10 @@ pub struct NodeActivity {
     pub syncs: u64,
 }
 
-/// The last snapshot, and how the user wants to see it.
+/// The last reading, and how the user wants to see it.
 #[derive(Debug, Default)]
 pub struct Screen {
-    snapshot: Snapshot,
+    reading: Reading,
     /// Returns the figure by which nodes are sorted, the highest first. Absent for the order of their names.
     order: Option<fn(NodeActivity) -> u64>,
     /// Number of nodes that are scrolled out at the top.
@@ -48,16 +48,16 @@ pub struct Screen {
 }
 
 impl Screen {
-    pub fn update(&mut self, snapshot: Snapshot) {
+    pub fn update(&mut self, reading: Reading) {
         if !self.is_paused {
-            self.snapshot = snapshot;
+            self.reading = reading;
         }
     }
 
     pub fn handle_key(&mut self, key: u8) {
         match key {
             b'p' | b' ' => self.is_paused = !self.is_paused,
-            b'j' => self.scrolled = (self.scrolled + 1).min(self.snapshot.nodes.len().saturating_sub(1)),
+            b'j' => self.scrolled = (self.scrolled + 1).min(self.reading.nodes.len().saturating_sub(1)),
             b'k' => self.scrolled = self.scrolled.saturating_sub(1),
             b'n' => self.order = None,
             b'c' => self.order = Some(|node| node.cpu_ms),
@@ -71,7 +71,7 @@ impl Screen {
 
     /// Returns all lines.
     pub fn text(&self) -> String {
-        let Snapshot { head, nodes } = &self.snapshot;
+        let Reading { head, nodes } = &self.reading;
         if nodes.is_empty() {
             return head.clone();
         }
@@ -116,20 +116,20 @@ mod tests {
     use super::*;
     use dfs_core::id::NodeId;
 
-    fn snapshot(cpu_ms: &[u64]) -> Snapshot {
+    fn reading(cpu_ms: &[u64]) -> Reading {
         let nodes = (1..).zip(cpu_ms).map(|(node, cpu_ms)| NodeRow {
             name: NodeName::storage(NodeId(node)),
             state: "alive".to_owned(),
             activity: Some(NodeActivity { cpu_ms: *cpu_ms, ..NodeActivity::default() }),
         });
-        Snapshot { head: String::new(), nodes: nodes.collect() }
+        Reading { head: String::new(), nodes: nodes.collect() }
     }
 
     #[test]
     fn keys_sort_scroll_and_pause() {
         let mut screen = Screen::default();
         let mut after = |keys: &str, cpu_ms: &[u64]| {
-            screen.update(snapshot(cpu_ms));
+            screen.update(reading(cpu_ms));
             keys.bytes().for_each(|key| screen.handle_key(key));
             screen.text().lines().filter_map(|line| line.strip_prefix("storage-")?.chars().next()).collect::<String>()
         };
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_frame_fits_the_terminal_and_ends_with_the_keys() {
         let mut screen = Screen::default();
-        screen.update(snapshot(&[0; 50]));
+        screen.update(reading(&[0; 50]));
         let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, true);
         let frame = console::strip_ansi_codes(&frame);
         assert!(frame.lines().count() == 9 && frame.lines().all(|line| line.len() <= 20), "{frame}");

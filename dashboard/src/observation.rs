@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 /// The cluster at one moment.
 #[derive(Clone)]
-pub struct Snapshot {
+pub struct Observation {
     /// When the poll ended.
     pub at: WallTime,
     pub diagnosis: Diagnosis,
     /// True if a leader responded to this poll. Otherwise `report` is that of an earlier one.
     pub has_leader: bool,
-    /// False if the user may not see the state of the cluster. The snapshot then has nothing of it.
+    /// False if the user may not see the state of the cluster. The observation then has nothing of it.
     pub is_observer: bool,
     /// Absent if no leader has responded since the dashboard started.
     pub report: Option<Arc<LeaderReport>>,
@@ -38,7 +38,7 @@ pub struct LeaderReport {
     pub degraded: Option<DegradedFiles>,
 }
 
-impl Snapshot {
+impl Observation {
     pub fn storage_node(&self, id: NodeId) -> Option<&StorageNodeInfo> {
         let nodes = &self.report.as_ref()?.nodes.storage;
         nodes.get(nodes.binary_search_by_key(&id, |node| node.address.node).ok()?)

@@ -4,7 +4,7 @@ use super::segment::{SpanKind, find, segments};
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use dfs_core::id::Revision;
-use dfs_core::limit::{EXTENTS_PAGE_MAX, SNAPSHOT_EXTENTS_MAX};
+use dfs_core::limit::{EXTENTS_PAGE_MAX, REVISION_EXTENTS_MAX};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{Extent, ExtentList, FileInfo, FileTarget, ListExtents};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const LISTED_BYTES: u64 = 1024 * 1024;
 /// One revision of a file: the bytes that it had when it was looked up. Later changes of the file do not show. All reads share
 /// the extents that were listed.
 #[derive(Debug)]
-pub struct FileSnapshot {
+pub struct FileRevision {
     /// The metadata of the file.
     pub info: FileInfo,
     /// Readers wait here for the one that requests a page.
@@ -40,7 +40,7 @@ impl ListedPages {
     }
 
     fn add(&mut self, start: u64, page: ExtentList) -> Arc<ExtentList> {
-        if self.size >= SNAPSHOT_EXTENTS_MAX {
+        if self.size >= REVISION_EXTENTS_MAX {
             *self = ListedPages::default();
         }
         self.size += page.extents.len() + 1;
@@ -50,14 +50,14 @@ impl ListedPages {
     }
 }
 
-impl FileSnapshot {
-    /// Creates the snapshot of the bytes that `info` describes.
+impl FileRevision {
+    /// Creates the revision that `info` describes.
     #[must_use]
-    pub fn new(info: FileInfo) -> Arc<FileSnapshot> {
-        Arc::new(FileSnapshot { info, listed: Mutex::default() })
+    pub fn new(info: FileInfo) -> Arc<FileRevision> {
+        Arc::new(FileRevision { info, listed: Mutex::default() })
     }
 
-    /// Returns about how many extents the snapshot has in memory.
+    /// Returns about how many extents the revision has in memory.
     #[must_use]
     pub fn listed_extents(&self) -> usize {
         self.listed.try_lock().map_or(0, |listed| listed.size)
@@ -101,7 +101,7 @@ impl FileSnapshot {
         Ok(())
     }
 
-    /// Implements [`Client::find_in_snapshot`](crate::Client::find_in_snapshot).
+    /// Implements [`Client::find_in_revision`](crate::Client::find_in_revision).
     pub(crate) async fn find(
         &self,
         client: &ClientContext,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The values of all metrics at one moment.
 #[derive(Debug, Default)]
-pub struct MetricsSnapshot(Vec<MetricFamily>);
+pub struct MetricSet(Vec<MetricFamily>);
 
 /// One metric, with a value for each set of labels.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub enum MetricValue {
     Times(Distribution),
 }
 
-impl MetricsSnapshot {
+impl MetricSet {
     /// Adds a metric without values.
     pub fn family(&mut self, kind: MetricType, name: &'static str, help: &'static str) -> &mut MetricFamily {
         let index = self.0.len();
@@ -91,7 +91,7 @@ impl MetricFamily {
     }
 }
 
-impl Collector for MetricsSnapshot {
+impl Collector for MetricSet {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         for MetricFamily { kind, name, help, samples } in &self.0 {
             // The encoder adds the suffix of a counter.
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn the_text_has_the_names_that_queries_use() {
-        let mut metrics = MetricsSnapshot::default();
+        let mut metrics = MetricSet::default();
         metrics.gauge("dfs_ready", "Ready.", true);
         metrics.labelled(MetricType::Counter, "dfs_odd_total", "Odd.", "a", [("x", 7_u64)]);
         let histogram = Histogram::default();

@@ -259,7 +259,9 @@ impl ClientError {
             ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn)) => {
                 ErrorKind::Denied
             }
-            ClientError::Refused(Refusal::DisksFull { .. }) => ErrorKind::Storage,
+            ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) => {
+                ErrorKind::Storage
+            }
             ClientError::Refused(Refusal::Join(JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation)) => {
                 ErrorKind::NotFound
             }
@@ -440,6 +442,7 @@ fn refused(refusal: &Refusal) -> String {
         Refusal::AccessDenied { .. }
         | Refusal::Bucket(_)
         | Refusal::DisksFull { .. }
+        | Refusal::DisksFullWithSnapshots { .. }
         | Refusal::NotObserver { .. }
         | Refusal::UserExists { .. }
         | Refusal::UnknownUser { .. }

@@ -82,6 +82,24 @@ pub enum KeptCopies {
     Denied,
     /// It is an open upload or a held file.
     InUse,
+    /// It is in a snapshot, and the caller is no administrator.
+    InSnapshot,
+}
+
+impl KeptCopies {
+    /// Returns the reason in words, and what the user can do.
+    #[must_use]
+    pub fn words(self) -> (&'static str, &'static str) {
+        match self {
+            KeptCopies::Locked => {
+                ("a locked version never gets fewer copies", "run this again when the locks have ended")
+            }
+            KeptCopies::LevelTooLow => ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`"),
+            KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
+            KeptCopies::InUse => ("they are in use", "run this again when the uploads have finished"),
+            KeptCopies::InSnapshot => ("only an administrator changes those", "ask an administrator"),
+        }
+    }
 }
 
 /// The result of [`Tree::inherit_replication`] and [`Tree::apply_replication`].
@@ -105,6 +123,9 @@ impl AppliedReplication {
             Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => differs.then_some(KeptCopies::LevelTooLow),
             Err(ClientError::Refused(Refusal::AccessDenied { .. })) if kind != KeeperKind::File => {
                 differs.then_some(KeptCopies::Denied)
+            }
+            Err(ClientError::Refused(Refusal::NotPermitted)) if kind == KeeperKind::Snapshot => {
+                differs.then_some(KeptCopies::InSnapshot)
             }
             Err(error) => return Err(error),
         };

@@ -198,9 +198,12 @@ impl LeaderClient {
 
     fn patience(&self, cause: &CallError) -> Duration {
         match cause {
-            CallError::Refused(Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) | Refusal::DisksFull { .. }) => {
-                self.settings.too_few_nodes_timeout
-            }
+            CallError::Refused(
+                Refusal::TooFewNodes { .. }
+                | Refusal::TooFewDomains(_)
+                | Refusal::DisksFull { .. }
+                | Refusal::DisksFullWithSnapshots { .. },
+            ) => self.settings.too_few_nodes_timeout,
             CallError::Refused(Refusal::TrashFull) => self.settings.trash_timeout,
             _ if self.leader.was_reached() => self.settings.operation_timeout,
             _ => self.settings.connect_timeout,

@@ -38,6 +38,8 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
 /// Returns a directory with this number of entries.
 pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
     DirectoryInfo {
+        snapshot: Default::default(),
+
         inode: InodeId(5),
         parent: InodeId::ROOT,
         name: FileName::new(name).unwrap(),
@@ -195,6 +197,7 @@ pub fn summary() -> ClusterSummary {
         metadata_responding: 2,
         metadata_troubled: vec![silent, differing],
         restorable_bytes: 3 << 20,
+        snapshot_bytes: 0.into(),
         delete_grace_ms: 24 * 3_600_000,
         pending_deletion_bytes: 1 << 20,
         freeing_waits: None,

@@ -6,15 +6,16 @@ pub use rollback::{Rollback, RollbackRequest};
 
 use crate::error::{ClientError, Subject};
 use crate::failure::{Failure, FailureKind};
+use crate::listing;
 use crate::tree::Tree;
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, FileTarget, ListRoots, ListSnapshots, Once,
-    PrepareSnapshots, RootInfo, RootReadiness, SetSnapshotSchedule, SnapshotAction, SnapshotInfo, SnapshotRefusal,
-    SnapshotSchedule,
+    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget, ListInSnapshot, ListRoots,
+    ListSnapshots, Once, OpenInSnapshot, OpenedEntry, PrepareSnapshots, RootInfo, RootReadiness, SetSnapshotSchedule,
+    SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule,
 };
 
 /// A comparison begins again this many times if snapshots are deleted meanwhile.
@@ -28,6 +29,16 @@ pub struct Snapshots {
 }
 
 impl Tree {
+    /// Like [`Tree::open`], by an id in a snapshot.
+    pub async fn open_in_snapshot(&self, request: &OpenInSnapshot) -> Result<OpenedEntry, ClientError> {
+        self.client.leader.ask(request, Subject::Cluster).await
+    }
+
+    /// Like [`Tree::list_level_page`], by an id in a snapshot.
+    pub async fn list_in_snapshot(&self, request: ListInSnapshot) -> Result<EntryPage, ClientError> {
+        listing::page(&self.client, request, |request| &mut request.after).await
+    }
+
     /// Returns the directories with snapshots or a schedule that this client can see, by name.
     pub async fn snapshot_roots(&self) -> Result<Vec<RootInfo>, ClientError> {
         let (mut request, mut all) = (ListRoots { after: None }, Vec::new());

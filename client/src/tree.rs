@@ -3,7 +3,7 @@
 use crate::context::ClientContext;
 use crate::download::{list_all, list_page};
 use crate::error::{ClientError, ErrorKind, Subject};
-use crate::listing::Listing;
+use crate::listing::{self, Listing};
 use crate::writer::{FileCopy, FileWriter, Replace};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
 use dfs_core::limit::LOCATE_PAGE_MAX;
@@ -92,12 +92,12 @@ impl Tree {
 
     /// Returns one page of a list of files. [`Tree::list`] requests all pages in turn.
     pub async fn list_page(&self, request: &ListFiles) -> Result<EntryPage, ClientError> {
-        self.client.leader.ask(request, Subject::Cluster).await
+        listing::page(&self.client, request.clone(), |request| &mut request.after).await
     }
 
     /// Returns one page of the files and subdirectories of a directory.
     pub async fn list_level_page(&self, request: &ListLevel) -> Result<EntryPage, ClientError> {
-        self.client.leader.ask(request, Subject::Cluster).await
+        listing::page(&self.client, request.clone(), |request| &mut request.after).await
     }
 
     /// Returns one page of the list of uploads in progress.

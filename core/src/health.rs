@@ -237,6 +237,9 @@ impl Problem {
     /// client finds itself. Where nothing is similar, the client reports that something is unchecked.
     fn for_first_level(self) -> Option<Problem> {
         match self {
+            Problem::UploadsRefused(Refusal::DisksFullWithSnapshots { full, nodes, .. }) => {
+                Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
+            }
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)
             | Problem::UnknownChunks(_)

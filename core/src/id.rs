@@ -220,9 +220,18 @@ decimal_id!(
     SessionId(u64), "session id"
 );
 decimal_id!(
+    /// Identifies a snapshot among those of all clusters. It looks random.
+    SnapshotId(u64), "snapshot id"
+);
+decimal_id!(
     /// Counts the process starts of a storage node. Zero if the node has not registered yet.
     Incarnation(u64), "incarnation"
 );
+
+impl CommitNumber {
+    /// A number after that of every commit and every snapshot.
+    pub const NOW: CommitNumber = CommitNumber(u64::MAX);
+}
 
 impl InodeId {
     /// The id of the root directory.

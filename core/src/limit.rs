@@ -201,6 +201,8 @@ pub const FILE_LOCKS_MAX: usize = 2048;
 pub const UNUSED_QUOTAS_MAX: u64 = 2;
 /// Maximum number of directories with snapshots. A user can add one while fewer than half of them exist.
 pub const SNAPSHOT_ROOTS_MAX: u64 = 8192;
+/// Maximum number of directories that one user has given their first snapshot.
+pub const USER_SNAPSHOT_ROOTS_MAX: usize = 64;
 /// Maximum number of directories with snapshots above one file. One of these levels stays free for administrators.
 pub const SNAPSHOT_NESTING_MAX: usize = 4;
 /// Maximum number of snapshots of one directory. Half of them stay free for its schedule.
@@ -213,6 +215,8 @@ pub const SCHEDULED_SNAPSHOTS_MAX: u32 = 500;
 pub const SNAPSHOT_QUOTAS_MAX: u64 = 3;
 /// Maximum length of the name of a snapshot, in bytes.
 pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
+/// Maximum number of names that one page of a listing passes over because its snapshot lacks them.
+pub const ABSENT_NAMES_PER_PAGE_MAX: usize = 2048;
 /// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry handles.
 pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 256;
 /// For how long a session that has expired can be resumed, in milliseconds of cluster time.

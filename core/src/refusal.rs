@@ -458,6 +458,16 @@ pub enum Refusal {
     /// The request concerns snapshots.
     #[error(transparent)]
     Snapshot(#[from] crate::model::SnapshotRefusal),
+    /// Like [`Refusal::DisksFull`], while snapshots keep bytes that no file has any more.
+    #[error("the disks are full: {full} of {nodes} storage nodes have no room, and snapshots keep {}", crate::unit::ByteCount(*bytes))]
+    DisksFullWithSnapshots {
+        /// Number of storage nodes whose disks are full.
+        full: u32,
+        /// Number of storage nodes that stay in the cluster.
+        nodes: u32,
+        /// Total size of what nothing but snapshots keeps, without replication.
+        bytes: u64,
+    },
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -495,6 +505,7 @@ impl Refusal {
                 | Refusal::TooFewNodes { .. }
                 | Refusal::TooFewDomains(_)
                 | Refusal::DisksFull { .. }
+                | Refusal::DisksFullWithSnapshots { .. }
                 | Refusal::TooFewCopies { .. }
                 | Refusal::CopiesNotSpread { .. }
                 | Refusal::WriteInProgress

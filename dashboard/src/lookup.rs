@@ -9,7 +9,7 @@ use super::route::Route;
 use super::usage_map::UsageMap;
 use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World};
 use dfs_core::id::{NodeName, Role};
-use dfs_core::wire::metadata::{DeletedPage, EntryPage, Health, ListDeleted, ListLevel};
+use dfs_core::wire::metadata::{DeletedPage, EntryPage, Health, ListDeleted, ListLevel, RootInfo, SnapshotInfo};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,6 +31,9 @@ pub enum Subject {
     /// A file whose chunks the user may not see.
     FileDetails(Box<FileInfo>),
     Trash(DeletedPage),
+    Roots(Vec<RootInfo>),
+    /// The oldest is first.
+    Snapshots(Vec<SnapshotInfo>),
     Usage(UsageMap),
 }
 
@@ -110,6 +113,8 @@ impl Lookups {
             }
             Route::File { name, from } => file(client, name, from).await,
             Route::Usage { name } => UsageMap::fetch(tree, name).await.map(Subject::Usage),
+            Route::Roots => tree.snapshot_roots().await.map(Subject::Roots),
+            Route::Snapshots { name } => client.snapshots(name).list().await.map(Subject::Snapshots),
             Route::Trash { after } => {
                 let after = after.map(|position| position.to_vec());
                 let request = ListDeleted { prefix: Default::default(), whole_name: false, after, limit: ROWS_MAX };

@@ -14,6 +14,7 @@ mod nodes;
 pub mod notice;
 mod overview;
 mod repair;
+mod snapshots;
 mod tone;
 mod treemap;
 mod usage;
@@ -95,11 +96,13 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
             let content = html! { (usage::heading(name.as_ref())) (looked_up(context, route, lookup)) };
             (usage::title(name.as_ref()), Route::USAGE, content)
         }
-        Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } => (
-            files::title(route),
-            Route::ROOT,
-            html! { (files::heading(context, route)) (looked_up(context, route, lookup)) },
-        ),
+        Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } | Route::Roots | Route::Snapshots { .. } => {
+            (
+                files::title(route),
+                Route::ROOT,
+                html! { (files::heading(context, route)) (looked_up(context, route, lookup)) },
+            )
+        }
     };
     frame(context, &title, &tab, content)
 }
@@ -113,12 +116,14 @@ fn not_observer() -> Markup {
     html! { div.card { (empty("You can see your files here", text)) } }
 }
 
-/// Shows a directory, a file, the trash or usage.
+/// Shows a directory, a file, the trash, snapshots or usage.
 fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
     let content = match subject {
         Ok(Subject::Directory(page)) => files::directory(route, page),
         Ok(Subject::Trash(page)) => files::trash(context, route, page),
+        Ok(Subject::Roots(roots)) => snapshots::roots(context, roots),
+        Ok(Subject::Snapshots(all)) => snapshots::list(files::subject(route), all),
         Ok(Subject::File(map)) => file::page(context, map),
         Ok(Subject::FileDetails(info)) => file::details_only(info),
         Ok(Subject::Usage(map)) => usage::page(map),

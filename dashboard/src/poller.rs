@@ -95,7 +95,10 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
     };
     let at = world.wall_clock.now();
     traffic.record(at, Some(summary.traffic));
-    growth.record(at, summary.file_bytes.saturating_add(summary.restorable_bytes));
+    growth.record(
+        at,
+        summary.file_bytes.saturating_add(summary.restorable_bytes).saturating_add(*summary.snapshot_bytes),
+    );
     // After a recovery, events can have the numbers of others that it has lost.
     if last_report.is_some_and(|last| last.summary.history != summary.history) {
         events = Arc::default();

@@ -35,6 +35,12 @@ pub enum Route {
     Trash {
         after: Option<NameBytes>,
     },
+    /// The directories with snapshots.
+    Roots,
+    /// The snapshots of a directory, or of the root.
+    Snapshots {
+        name: Option<FileName>,
+    },
     /// The events with numbers below `before`.
     Events {
         before: Option<u64>,
@@ -76,6 +82,8 @@ impl Route {
             "file" => Route::File { name: FileName::new(name?).ok()?, from: from.unwrap_or(0) },
             "at-risk" => Route::AtRisk,
             "usage" => Route::Usage { name: name.map(FileName::new).transpose().ok()? },
+            "snapshots" => Route::Roots,
+            "snapshots-of" => Route::Snapshots { name: name.map(FileName::new).transpose().ok()? },
             "trash" => Route::Trash { after },
             "events" => Route::Events { before },
             _ => return None,
@@ -100,6 +108,8 @@ impl fmt::Display for Route {
             }
             Route::AtRisk => ("at-risk", vec![]),
             Route::Usage { name } => ("usage", vec![("name", text(name.as_ref()))]),
+            Route::Roots => ("snapshots", vec![]),
+            Route::Snapshots { name } => ("snapshots-of", vec![("name", text(name.as_ref()))]),
             Route::Trash { after } => ("trash", vec![("after", text(after.as_ref()))]),
             Route::Events { before } => ("events", vec![("before", text(*before))]),
         };
@@ -140,6 +150,8 @@ mod tests {
             Route::ROOT,
             Route::Directory { name: Some(name.clone()), after: Some(odd) },
             Route::Usage { name: Some(name.clone()) },
+            Route::Roots,
+            Route::Snapshots { name: Some(name.clone()) },
             Route::File { name, from: 7 },
             Route::AtRisk,
             Route::Trash { after: Some(vec![0, 1, 255].into()) },

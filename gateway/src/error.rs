@@ -74,7 +74,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         }
         // The excess names a directory, which can be above the bucket.
         Refusal::QuotaExceeded(_) => quota_exceeded("the request would exceed a quota"),
-        Refusal::DisksFull { .. } | Refusal::MetadataFull => {
+        Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } | Refusal::MetadataFull => {
             custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, "the disks of the cluster are full")
         }
         Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. } | Refusal::TooManyGrants => {

@@ -39,17 +39,21 @@ pub enum Kind {
     Small,
     /// Operations on names.
     Metadata,
+    /// Small files beside, below and in snapshots, and the operations on snapshots. Only an administrator can measure these.
+    Snapshots,
 }
 
 impl Kind {
-    /// All kinds, in the order in which they are measured.
-    pub const ALL: [Kind; 4] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata];
+    /// All kinds.
+    pub const ALL: [Kind; 5] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata, Kind::Snapshots];
+    /// Those that are measured unless others are requested, in that order.
+    const USUAL: [Kind; 4] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata];
 }
 
 /// What to measure.
 #[derive(Clone, Debug)]
 pub struct Benchmark {
-    /// The kinds of work; all if it is empty.
+    /// The kinds of work; all but snapshots if it is empty.
     pub kinds: Vec<Kind>,
     /// Number of rounds, after one that does not count.
     pub rounds: u16,
@@ -107,10 +111,10 @@ impl Benchmark {
     }
 }
 
-/// Returns the requested kinds of work without duplicates, or all kinds if none is requested.
+/// Returns the requested kinds of work without duplicates, or the usual ones if none is requested.
 fn unique(requested: &[Kind]) -> Vec<Kind> {
     let mut seen = BTreeSet::new();
-    let requested = if requested.is_empty() { &Kind::ALL } else { requested };
+    let requested = if requested.is_empty() { &Kind::USUAL } else { requested };
     requested.iter().copied().filter(|kind| seen.insert(*kind)).collect()
 }
 
@@ -137,7 +141,8 @@ async fn measure(
                 parts.clear();
             }
         }
-        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind));
+        let mut seen = BTreeSet::new();
+        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind)).filter(|task| seen.insert(task.name()));
         for (index, task) in tasks.enumerate() {
             bench.prepare(*task).await?;
             let before = Usage::now(bench.client(), &nodes).await;

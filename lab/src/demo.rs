@@ -1,9 +1,10 @@
 //! A local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
-//! also through its S3 gateway.
+//! also through its S3 gateway, and after it was overwritten in place.
 //!
 //! The demo uses only the launcher, the client library and S3. The cluster's processes end with the demo, even if the demo
 //! is killed. Their files are deleted too, unless the demo was killed.
 
+use dfs_core::unit::count;
 mod journal;
 
 use crate::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
@@ -11,11 +12,12 @@ use crate::s3::{Connection, Request};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::words::speed_summary;
-use dfs_client::{Client, ClientSettings, DownloadRequest, FileSource, Progress, UploadRequest};
+use dfs_client::{Client, ClientSettings, DownloadRequest, FileSource, Progress, RollbackRequest, UploadRequest};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{BucketAcl, CreateBucket, SNAPSHOTS_DIRECTORY};
 use dfs_machine::Program;
 use dfs_transfer::{PartFile, download_file};
 use dfs_transport::world::World;
@@ -29,6 +31,8 @@ use tokio::time::Instant;
 
 /// The directory for the upload that follows the failures. It then becomes a bucket.
 const DEGRADED: &str = "degraded";
+
+const OVERWRITTEN_BYTES: usize = 16 * 1024;
 
 /// Creates what follows a transfer, from a word such as `uploading` and the name of the file.
 pub type NewProgress = fn(&'static str, &str) -> Box<dyn Progress>;
@@ -116,9 +120,27 @@ async fn play(
     let second =
         FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(FailureKind::Other, error))?;
     upload(world, &client, file, &second, journal).await?;
+    overwrite_and_restore(&client, &second, journal).await?;
     download(world, &client, &second, &copy, expected, journal).await?;
     get_object(world, launcher, &client, &second, expected, journal).await?;
     client.close().await;
+    Ok(())
+}
+
+/// Takes a snapshot, overwrites the beginning of a file in place, and restores the snapshot.
+async fn overwrite_and_restore(client: &Client, name: &FileName, journal: &mut Journal) -> Result<(), Failure> {
+    let (started, snapshots) = (Instant::now(), client.snapshots(FileName::new(DEGRADED).ok()));
+    let taken = snapshots.create("intact").await?;
+    journal.add("snapshot", format!("{DEGRADED}/{SNAPSHOTS_DIRECTORY}/{}", taken.name), started);
+
+    let (started, file) = (Instant::now(), client.tree().stat(name.clone()).await?);
+    client.overwrite(&file, 0, &[b'X'; OVERWRITTEN_BYTES][..]).await?;
+    journal.add("damage", format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)), started);
+
+    let (started, request) = (Instant::now(), RollbackRequest { snapshot: taken.name, part: None, to: None });
+    let restored = snapshots.roll_back(&request, &|| ()).await?;
+    restored.check()?;
+    journal.add("restore", format!("{} from the snapshot", count(restored.files, "file", "files")), started);
     Ok(())
 }
 

@@ -182,7 +182,7 @@ impl FileSystem {
     /// Changes attributes or the size, and returns the new attributes.
     pub async fn set_attributes(&self, inode: InodeNumber, request: AttributeRequest) -> Result<Attributes, Errno> {
         let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
-        let (volume, inode) = (&self.volume, self.inode(inode).await?);
+        let (volume, inode) = (&self.volume, self.mutable(inode).await?);
         let is_other =
             user.is_some_and(|id| id != volume.owner.user) || group.is_some_and(|id| id != volume.owner.group);
         if self.is_personal() && is_other {
@@ -234,7 +234,7 @@ impl FileSystem {
     ) -> Result<(), Errno> {
         check_namespace(&change.name)?;
         let must_exist = must_exist.filter(|_| !is_acl(&change.name));
-        self.volume.set_extended(&self.inode(inode).await?, change, must_exist, self.session()?).await
+        self.volume.set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?).await
     }
 
     /// Creates a directory.
@@ -245,7 +245,7 @@ impl FileSystem {
         mode: u32,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let directory = self.inode(directory).await?;
+        let directory = self.mutable(directory).await?;
         let inherited = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
         let attributes = self.begin_creation(&directory, FileType::Regular, mode | inherited, owner);
         Ok(self.entry(&self.volume.make_directory(&directory, name, attributes, &self.tree()?).await?))
@@ -268,7 +268,7 @@ impl FileSystem {
             libc::S_IFBLK => FileType::BlockDevice(device),
             _ => return Err(Errno::INVAL),
         };
-        let directory = self.inode(directory).await?;
+        let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, file_type, mode, owner);
         let file = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
         self.volume.synchronise(&file).await.map(|()| self.entry(&file.inode))
@@ -282,7 +282,7 @@ impl FileSystem {
         target: Vec<u8>,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let directory = self.inode(directory).await?;
+        let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Symlink, 0o777, owner);
         let link = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
         self.volume.write(&link, 0, target.into(), WriteOrigin::Call(0), Author::default()).await?;
@@ -291,7 +291,8 @@ impl FileSystem {
 
     /// Gives a file another name: link(2). The file is stored first.
     pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
-        let (inode, directory) = (self.inode(inode).await?, self.inode(directory).await?);
+        let (inode, directory) = (self.inode(inode).await?, self.mutable(directory).await?);
+        inode.check_mutable().or(Err(Errno::XDEV))?;
         let (volume, name, tree) = (Arc::clone(&self.volume), name.to_owned(), self.tree()?);
         self.end_operation();
         Ok(self.entry(&self.change_names(async move { volume.link(&inode, &directory, &name, &tree).await }).await?))
@@ -305,7 +306,7 @@ impl FileSystem {
     /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link. Fails with `ESTALE` if
     /// the name has another inode than at its lookup.
     pub async fn remove(&self, directory: InodeNumber, name: OsString, is_directory: bool) -> Result<(), Errno> {
-        let (volume, directory) = (Arc::clone(&self.volume), self.inode(directory).await?);
+        let (volume, directory) = (Arc::clone(&self.volume), self.mutable(directory).await?);
         let (tree, id) = (self.tree()?.in_operation(self.operation()), directory.id);
         self.change_names(async move { volume.remove(&directory, &name, is_directory, &tree).await }).await?;
         if !is_directory {
@@ -322,15 +323,15 @@ impl FileSystem {
         to: (InodeNumber, OsString),
         replaces: bool,
     ) -> Result<(), Errno> {
-        let (volume, old, new) = (Arc::clone(&self.volume), self.inode(from.0).await?, self.inode(to.0).await?);
+        let (volume, old, new) = (Arc::clone(&self.volume), self.mutable(from.0).await?, self.mutable(to.0).await?);
         let tree = self.tree()?.in_operation(self.operation());
         self.change_names(async move { volume.rename((&old, &from.1), (&new, &to.1), replaces, &tree).await }).await
     }
 
     /// Swaps two names: `RENAME_EXCHANGE`. Fails with `ESTALE` if one has another inode than at its lookup.
     pub async fn exchange(&self, first: (InodeNumber, OsString), second: (InodeNumber, OsString)) -> Result<(), Errno> {
-        let first = EntryName::new(self.inode(first.0).await?.id, first.1);
-        let second = EntryName::new(self.inode(second.0).await?.id, second.1);
+        let first = EntryName::new(self.mutable(first.0).await?.id, first.1);
+        let second = EntryName::new(self.mutable(second.0).await?.id, second.1);
         let (volume, tree) = (Arc::clone(&self.volume), self.tree()?);
         self.change_names(async move { volume.exchange([first, second], &tree).await }).await
     }
@@ -344,7 +345,7 @@ impl FileSystem {
         owner: FileOwner,
         flags: i32,
     ) -> Result<(Entry, Opened), Errno> {
-        let directory = self.inode(directory).await?;
+        let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
         // In a bucket with versioning, the empty file would be a version.
@@ -365,7 +366,7 @@ impl FileSystem {
         owner: FileOwner,
         flags: i32,
     ) -> Result<(Entry, Opened), Errno> {
-        let parent = self.inode(directory).await?;
+        let parent = self.mutable(directory).await?;
         let attributes = self.begin_creation(&parent, FileType::Regular, mode, owner);
         let file = self.volume.create_nameless(&parent, attributes, flags).await?;
         Ok((self.entry(&file.inode), self.opened(file)))
@@ -427,6 +428,12 @@ impl FileSystem {
 
     async fn inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         self.volume.inode(number, self.caller.thread).await
+    }
+
+    /// Like [`FileSystem::inode`], for a request that changes the inode or its entries.
+    async fn mutable(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
+        let inode = self.inode(number).await?;
+        inode.check_mutable().map(|()| inode)
     }
 
     async fn updated(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {

@@ -5,11 +5,13 @@
 use crate::interface::InodeNumber;
 use crate::limit::{FILE_READS_BYTES_MAX, INODE_OVERHEAD_BYTES, NAME_OVERHEAD_BYTES};
 use crate::names::{EntryName, NameTable};
+use crate::past_id::PastIds;
 use crate::state::InodeState;
 use crate::volume::UploadStream;
-use dfs_client::InodeId;
+use dfs_client::{InodeId, Revision};
 use dfs_core::wire::metadata::ListEntry;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::sync::{Arc, Weak};
@@ -20,7 +22,8 @@ use tokio::time::Instant;
 pub type WriteLock = OwnedMutexGuard<Option<UploadStream>>;
 
 pub struct Inode {
-    /// The id under which the kernel knows the inode. Requests use [`InodeState::id`], which differs after a redirection.
+    /// The id under which the kernel knows the inode. Requests use [`InodeState::id`], which differs after a redirection, and
+    /// in a snapshot.
     pub id: InodeId,
     pub state: Mutex<InodeState>,
     /// What is left of [`FILE_READS_BYTES_MAX`].
@@ -33,6 +36,11 @@ impl Inode {
     /// Waits until earlier changes have ended.
     pub async fn lock(&self) -> WriteLock {
         Arc::clone(&self.stream).lock_owned().await
+    }
+
+    /// Fails with `EROFS` if it is in a snapshot.
+    pub fn check_mutable(&self) -> Result<(), Errno> {
+        if self.id.is_in_snapshots() { Err(Errno::ROFS) } else { Ok(()) }
     }
 
     pub fn number(&self) -> InodeNumber {
@@ -68,17 +76,42 @@ pub struct LiveInodes {
     /// No inode may be dropped while this is locked.
     pub names: Mutex<NameTable>,
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
+    past: Mutex<PastIds>,
 }
 
 impl LiveInodes {
-    pub fn new(root: InodeId) -> Arc<LiveInodes> {
-        Arc::new(LiveInodes { root, names: Mutex::default(), inodes: Mutex::default() })
+    pub fn new(root: InodeId, past: PastIds) -> Arc<LiveInodes> {
+        Arc::new(LiveInodes { root, names: Mutex::default(), inodes: Mutex::default(), past: Mutex::new(past) })
+    }
+
+    /// Returns the id in this mount of what the cluster has described.
+    pub fn id_of(&self, entry: &ListEntry) -> InodeId {
+        entry.in_snapshot().map_or(entry.inode(), |revision| self.past.lock().id(revision))
+    }
+
+    /// Returns the id in this mount of the directory that contains a directory.
+    pub fn parent_of(&self, directory: &Inode) -> InodeId {
+        let state = directory.state.lock();
+        state.past_parent.map_or(state.parent, |revision| self.past.lock().id(revision))
+    }
+
+    /// Returns what the cluster calls an inode, if it is in a snapshot. Fails with `ESTALE` if the mount no longer knows that.
+    pub fn in_snapshot(&self, id: InodeId) -> Result<Option<Revision>, Errno> {
+        id.is_in_snapshots().then(|| self.past.lock().revision(id).ok_or(Errno::STALE)).transpose()
+    }
+
+    /// Bounds the memory for the ids of inodes in snapshots.
+    pub fn trim(&self) {
+        self.past.lock().trim(self.inodes.lock().range(InodeId(0).in_snapshots()..).map(|(id, _)| *id));
     }
 
     /// Creates an inode without a name. No other one may have its id.
     pub fn create(self: &Arc<Self>, state: InodeState) -> Arc<Inode> {
-        let (id, live) = (state.id, Arc::clone(self));
-        let reading = Semaphore::new(FILE_READS_BYTES_MAX);
+        self.insert(state.id, state)
+    }
+
+    fn insert(self: &Arc<Self>, id: InodeId, state: InodeState) -> Arc<Inode> {
+        let (live, reading) = (Arc::clone(self), Semaphore::new(FILE_READS_BYTES_MAX));
         let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, stream: Arc::default(), live });
         self.inodes.lock().insert(id, Arc::downgrade(&inode));
         inode
@@ -90,7 +123,8 @@ impl LiveInodes {
 
     /// Returns the inode of what a request from the time `asked` has found.
     pub fn get_or_create(self: &Arc<Self>, entry: &ListEntry, asked: Instant) -> Arc<Inode> {
-        self.get(entry.inode()).unwrap_or_else(|| self.create(InodeState::found(entry, asked)))
+        let id = self.id_of(entry);
+        self.get(id).unwrap_or_else(|| self.insert(id, InodeState::found(entry, asked)))
     }
 
     pub fn named(&self, name: &EntryName) -> Option<Arc<Inode>> {

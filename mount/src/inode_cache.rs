@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn only_idle_inodes_are_dropped_and_the_oldest_first() {
-        let (live, mut cache) = (LiveInodes::new(InodeId(1)), InodeCache::new(8 * INODE_OVERHEAD_BYTES));
+        let (live, mut cache) =
+            (LiveInodes::new(InodeId(1), Default::default()), InodeCache::new(8 * INODE_OVERHEAD_BYTES));
         let directory =
             |id| live.create(InodeState::new(InodeId(id), Life::Directory, FileTime(1).into(), Instant::now()));
         let (open, removed) = (directory(2), directory(3));

@@ -23,6 +23,7 @@ mod mount_point;
 mod names;
 mod operation;
 mod part_source;
+mod past_id;
 mod position;
 mod settings;
 mod signal;

@@ -115,3 +115,6 @@ pub const SCARCE_ROOM: QuotaAmount = QuotaAmount { bytes: 1024 * MIB as u64, fil
 pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Changed open files that are brought up to date at the same time.
 pub const UPDATED_FILES_MAX: usize = 16;
+
+/// Number of snapshots from which the mount forgets the inode numbers of those that it has no inode of.
+pub const SERIES_MAX: usize = 64 * 1024;

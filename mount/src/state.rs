@@ -17,7 +17,7 @@ pub use write_back::{OnFailure, StoreProgress};
 
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use dfs_client::{FileInfo, FileRevision, InodeId, Rights};
+use dfs_client::{FileInfo, FileRevision, InodeId, Revision, Rights};
 use dfs_core::id::CommitNumber;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{Acl, DEFAULT_ACL, FileMode, posix_mode};
@@ -57,6 +57,8 @@ pub struct InodeState {
     pub links: u32,
     /// The directory that contains this directory, or in which this new file or draft was created.
     pub parent: InodeId,
+    /// The same with its snapshot, if it is in one.
+    pub past_parent: Option<Revision>,
     /// The rights of the mount's user, as last reported. Empty if none were reported yet.
     pub rights: Rights,
     /// True if it is in a bucket with versioning, as last reported.
@@ -109,6 +111,7 @@ impl InodeState {
             touched: Some(attributes.modified),
             links: 1,
             parent: id,
+            past_parent: None,
             rights: Rights::NONE,
             is_sealed: false,
             is_gone: false,
@@ -328,7 +331,7 @@ impl InodeState {
             ListEntry::Directory(info) => {
                 (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
                 (self.links, self.is_gone) = (u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX), false);
-                self.parent = info.parent;
+                (self.parent, self.past_parent) = (info.parent, info.parent_in_snapshot());
                 self.implied_name.take_if(|_| info.is_kept);
             }
             ListEntry::File(info) if self.has_new_bytes() => {

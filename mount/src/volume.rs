@@ -16,6 +16,7 @@ mod lock;
 mod lookup;
 mod merge;
 mod name;
+mod query;
 mod read;
 mod session;
 mod space;
@@ -38,8 +39,9 @@ use crate::limit::{
 };
 use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
+use crate::past_id::PastIds;
 use crate::position::RecentPositions;
-use crate::state::{InodeState, Naming, RoomLedger};
+use crate::state::{Naming, RoomLedger};
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
@@ -114,25 +116,25 @@ impl Volume {
             (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
         let FoundEntry { entry, rights, is_sealed } = client.tree().find_with_rights(target.clone()).await?;
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
-        let mut root = match (entry.filter(|entry| !entry.inode().is_in_snapshots()), &settings.prefix) {
+        let entry = match (entry, &settings.prefix) {
             // Otherwise the mounted directory would disappear with its last file.
             (Some(ListEntry::Directory(found)), _) if !found.is_kept && can_change => {
-                let kept =
-                    client.tree().set_attributes(FileTarget::Inode(found.inode), Default::default(), None).await?;
-                InodeState::found(&kept, asked)
+                client.tree().set_attributes(FileTarget::Inode(found.inode), Default::default(), None).await?
             }
-            (Some(entry @ ListEntry::Directory(_)), _) => InodeState::found(&entry, asked),
+            (Some(entry @ ListEntry::Directory(_)), _) => entry,
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
-        (root.rights, root.is_sealed) = (rights, is_sealed);
         let owner = FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() };
         let stored_owner = match settings.is_personal {
             true => client.users().who_am_i().await?.user.settings.owner,
             false => None,
         };
-        let (live, mut inodes) = (LiveInodes::new(root.id), InodeCache::new(settings.inode_cache_bytes));
-        inodes.remember(&live.create(root), 1);
+        let (mut past, mut inodes) = (PastIds::default(), InodeCache::new(settings.inode_cache_bytes));
+        let live = LiveInodes::new(entry.in_snapshot().map_or(entry.inode(), |revision| past.id(revision)), past);
+        let root = live.get_or_create(&entry, asked);
+        root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed });
+        inodes.remember(&root, 1);
         Ok(Arc::new(Volume {
             world: world.clone(),
             settings,
@@ -222,6 +224,7 @@ impl Volume {
             loop {
                 self.next_round().await;
                 self.trim_files();
+                self.live.trim();
                 self.start_merges();
             }
         };

@@ -229,6 +229,8 @@ async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     metrics.gauge("dfs_file_bytes", "Bytes of committed files, without replication.", cluster.file_bytes);
     let help = "Bytes of deleted and replaced files that can be restored, without replication.";
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
+    let help = "Bytes that nothing but snapshots keeps, without replication.";
+    metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
     let help = "Bytes that no file uses and that storage nodes have not deleted yet, without replication.";
     metrics.gauge("dfs_pending_deletion_bytes", help, cluster.pending_deletion_bytes);
     metrics.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);

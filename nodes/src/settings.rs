@@ -98,7 +98,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "host", roles: &[Role::Storage], default: "the advertised IP address", bounds: DOMAIN,
         about: "machine of this node in its rack" },
     Setting { key: "snapshot_entries", roles: &[Role::Metadata], default: "20000", bounds: "100 to 1000000",
-        about: "minimum number of log entries between snapshots; the log must also be as large as the last snapshot" },
+        about: "minimum number of log entries between Raft snapshots; the log must also be as large as the last one" },
     Setting { key: "cache_bytes", roles: NODES, default: "64MiB", bounds: "size such as 256MiB, at least 1MiB",
         about: "memory for recently read parts of the node's database (file metadata, or the index of chunks)" },
     Setting { key: "max_udp_payload_bytes", roles: ALL, default: "16000", bounds: "1200 to 65000",

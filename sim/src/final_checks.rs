@@ -17,6 +17,7 @@ use crate::objects::{
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
+use crate::snapshots::{DIFFERENCES_ARE_COMPLETE, SNAPSHOTS_LEAVE_NOTHING, SNAPSHOTS_NEED_GRANTS, SNAPSHOTS_STAY};
 use crate::tenants::{
     BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD, REVOKED_USERS_STAY_OUT,
     STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
@@ -61,6 +62,10 @@ pub const PROMISES: &[(&str, &str)] = &[
     (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
     (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
     (PARTS_ARE_FREED, "No row of a multipart upload stays after it was completed or aborted."),
+    (SNAPSHOTS_STAY, "A snapshot keeps its names, attributes and bytes for life, and a restore brings them back."),
+    (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory explains each name that has changed."),
+    (SNAPSHOTS_NEED_GRANTS, "A user who has lost a grant reads nothing in the snapshots of that directory."),
+    (SNAPSHOTS_LEAVE_NOTHING, "No row and no byte stays after the last snapshot was deleted."),
     (TOOLS_COVER_KEEPERS, "`verify` and `replication` reach each older version and each part that the tables have."),
     (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
@@ -98,26 +103,32 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits until all chunks of all files have enough copies. Copies that faults have destroyed must be replaced.
 pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>) -> Verdict {
-    let began = Instant::now();
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
     for name in judge.shared.oracle.names() {
-        loop {
-            cluster.check()?;
-            match find_missing_copies(judge, &name).await {
-                Ok(None) => break,
-                Ok(Some(lack)) if began.elapsed() > REPLICATION_TIMEOUT => {
-                    return Err(Failure::liveness(
-                        REPLICATION_IS_RESTORED,
-                        format!("after {REPLICATION_TIMEOUT:?}: {lack}"),
-                    )
-                    .into());
-                }
-                Ok(Some(_)) => sleep(POLL_INTERVAL).await,
-                Err(error) => return Err(Failure::liveness(REPLICATION_IS_RESTORED, format!("{name}: {error}")).into()),
-            }
-        }
-        judge.shared.tally.checked(REPLICATION_IS_RESTORED, 1);
+        cluster.check()?;
+        replicated_by(judge, &name, deadline).await?;
     }
     Ok(())
+}
+
+/// Like [`wait_until_replicated`] for one file.
+pub async fn until_replicated(judge: CheckedUser<'_>, name: &FileName) -> Verdict {
+    replicated_by(judge, name, Instant::now() + REPLICATION_TIMEOUT).await
+}
+
+async fn replicated_by(judge: CheckedUser<'_>, name: &FileName, deadline: Instant) -> Verdict {
+    let lack = loop {
+        match find_missing_copies(judge, name).await {
+            Ok(None) => break None,
+            Ok(Some(lack)) if Instant::now() > deadline => {
+                break Some(format!("after {REPLICATION_TIMEOUT:?}: {lack}"));
+            }
+            Ok(Some(_)) => sleep(POLL_INTERVAL).await,
+            Err(error) => break Some(format!("{name}: {error}")),
+        }
+    };
+    judge.shared.tally.checked(REPLICATION_IS_RESTORED, 1);
+    lack.map_or(Ok(()), |lack| Err(Failure::liveness(REPLICATION_IS_RESTORED, lack).into()))
 }
 
 /// Describes a chunk of the file that has too few copies. Returns `None` if there is no such chunk.

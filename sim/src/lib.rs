@@ -41,6 +41,7 @@ mod report;
 mod runner;
 pub mod scenario;
 mod sleeper;
+mod snapshots;
 mod stage;
 pub mod story;
 mod swarm;

@@ -20,9 +20,10 @@ use crate::operator::rotate_issuer;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
 use crate::sleeper::Sleeper;
+use crate::snapshots::{self, SnapshotOperator};
 use crate::story::space;
 use crate::swarm::{ROUND, RunPlan};
-use crate::tenants::{Pace, Tenants};
+use crate::tenants::{Pace, TENANTS, Tenants};
 use crate::test_cluster::{RECOVERS, TestCluster};
 use crate::upgrade::Upgrade;
 use crate::verdict::{AnyError, Failure, Verdict};
@@ -56,6 +57,11 @@ const OPERATOR_PPM: u32 = 250_000;
 const ROTATES_PPM: u32 = 400_000;
 /// Probability that a run upgrades the cluster to another build, in parts per million.
 const UPGRADE_PPM: u32 = 400_000;
+
+/// Probability that a run has snapshots, and that such a run also has some of the whole tree, in parts per million.
+const SNAPSHOTS_PPM: u32 = 800_000;
+/// Probability of a step with snapshots after a call on the shared tree, in parts per million.
+const SNAPSHOT_STEP_PPM: u32 = 200_000;
 
 /// Probability that the space of deleted files is freed at the end of a run, in parts per million.
 const FREES_SPACE_PPM: u32 = 300_000;
@@ -114,7 +120,12 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let machines: Vec<_> =
         users.iter().zip(1..=plan.shape.users).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
     let mut tree = SharedTree::start(&machines, true).await?;
-    let programs = run_programs(&mut tree, world.random("tree"), &gate);
+    let mut draws = world.random("snapshots");
+    let snapshot_steps = draws.chance(SNAPSHOTS_PPM).then(|| draws.fork());
+    let tenant = (&users[users.len() - 1], TENANTS[TENANTS.len() - 1]);
+    let has_whole = snapshot_steps.is_some() && draws.chance(SNAPSHOTS_PPM);
+    let mut snapshotter = has_whole.then(|| SnapshotOperator::new(judge, tenant, draws));
+    let programs = run_programs(&mut tree, world.random("tree"), snapshot_steps, &gate);
     let counters = OptionFuture::from(plan.session_lease.map(|_| LockedCounters::start(&machines, true)));
     let counters = counters.await.transpose()?;
     let lockers = try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
@@ -127,7 +138,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let upgrade =
         OptionFuture::from(mixed_rounds.map(|rounds| Upgrade::start(judge, draws, rounds))).await.transpose()?;
     let faults = async {
-        let outcome = rounds(&mut cluster, judge, &mut random, &plan, upgrade, &gate, deadline).await;
+        let outcome =
+            rounds(&mut cluster, judge, &mut random, &plan, (upgrade, &mut snapshotter), &gate, deadline).await;
         gate.is_over.set(true);
         outcome
     };
@@ -147,6 +159,10 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     if plan.moves_copies {
         operator::until_balanced(judge).await?;
     }
+    if let Some(snapshotter) = snapshotter {
+        snapshotter.finish().await?;
+    }
+    snapshots::delete_all(&mut cluster, judge).await?;
     if random.chance(FREES_SPACE_PPM) {
         let sleeper =
             if plan.has_sleeper { Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?) } else { None };
@@ -198,7 +214,7 @@ async fn rounds(
     judge: CheckedUser<'_>,
     random: &mut Random,
     plan: &RunPlan,
-    mut upgrade: Option<Upgrade<'_>>,
+    (mut upgrade, snapshotter): (Option<Upgrade<'_>>, &mut Option<SnapshotOperator<'_>>),
     gate: &WorkGate,
     deadline: Instant,
 ) -> Verdict {
@@ -238,6 +254,9 @@ async fn rounds(
         judge.shared.tally.recovery("round", healed.elapsed());
         if let Some(upgrade) = &mut upgrade {
             upgrade.check(cluster).await?;
+        }
+        if let Some(snapshotter) = snapshotter {
+            snapshotter.step(number).await?;
         }
         match changed {
             Some((node, NodeMode::Draining)) if random.chance(500_000) => {
@@ -341,12 +360,22 @@ async fn inject_faults(
 }
 
 /// Makes calls on the shared tree until `gate` ends the work. No file stays open while it is closed.
-async fn run_programs(tree: &mut SharedTree<'_>, mut random: Random, gate: &WorkGate) -> Verdict {
+async fn run_programs(
+    tree: &mut SharedTree<'_>,
+    mut random: Random,
+    mut snapshot_steps: Option<Random>,
+    gate: &WorkGate,
+) -> Verdict {
     let is_open = || !gate.is_closed.get() && !gate.is_over.get();
     while !gate.is_over.get() {
         gate.busy.set(gate.busy.get() + 1);
         while is_open() {
             tree.step(&mut random).await?;
+            if let Some(draws) = &mut snapshot_steps
+                && draws.chance(SNAPSHOT_STEP_PPM)
+            {
+                tree.snapshot_step(draws).await?;
+            }
             // Most calls follow each other within the time for which a kernel caches.
             let pause_ms = if random.chance(800_000) { 20 } else { 8_000 };
             sleep(Duration::from_millis(random.within(0..=pause_ms))).await;

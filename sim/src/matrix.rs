@@ -8,7 +8,9 @@ use crate::cluster::{Gateway, User};
 use crate::mount::{Call, Kernel, Reply, mount};
 use crate::verdict::AnyError;
 use bytes::Bytes;
-use dfs_client::{Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, StageRequest, UploadRequest};
+use dfs_client::{
+    Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, RollbackRequest, StageRequest, UploadRequest,
+};
 use dfs_core::id::InodeId;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
@@ -140,7 +142,10 @@ impl<'w> SimulatedDoors<'w> {
                     Ok(_) | Err(Errno::NOENT) => return Ok(None),
                     Err(error) => return Err(error.into()),
                 };
-                let shown = self.kernel.files().look_up(InodeNumber::ROOT, name.as_ref()).await?.attributes;
+                let mut shown = self.kernel.files().attributes(InodeNumber::ROOT).await?;
+                for component in name.split('/') {
+                    shown = self.kernel.files().look_up(shown.number, component.as_ref()).await?.attributes;
+                }
                 let names = self.kernel.files().extended_names(shown.number).await?;
                 let (owner, has_acl) =
                     ((shown.owner.user, shown.owner.group), names.iter().any(|name| name == ACCESS_ACL));
@@ -188,6 +193,18 @@ impl Doors for SimulatedDoors<'_> {
 
     async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String> {
         Box::pin(self.find(door, name)).await.map_err(|error| error.to_string())
+    }
+
+    async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {
+        let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
+        snapshots.create(name).await.map(drop).map_err(|failure| failure.message)
+    }
+
+    async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
+        let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
+        let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
+        let done = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
+        done.check().map_err(|failure| failure.message)
     }
 
     async fn usage(&mut self) -> Result<(u64, u64), String> {

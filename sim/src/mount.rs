@@ -14,6 +14,7 @@ mod kernel;
 mod locking;
 mod model;
 mod ordering;
+mod snapshot;
 mod workload;
 
 pub use call::{Access, Call, Descriptor, Door, Reply};
@@ -31,6 +32,7 @@ use dfs_mount::{CACHE_TIME, Errno};
 use door::Doors;
 use futures_util::future::join_all;
 use model::Model;
+use snapshot::TakenSnapshot;
 use std::fmt::Display;
 use tokio::time::{sleep, timeout};
 
@@ -51,6 +53,8 @@ pub struct SharedTree<'w> {
     kept: Vec<(String, Bytes)>,
     /// The number of contents that were made.
     contents: u64,
+    /// The oldest is first.
+    snapshots: Vec<TakenSnapshot>,
 }
 
 /// Why a call has no result that the model can use.
@@ -76,6 +80,7 @@ impl<'w> SharedTree<'w> {
             abandoned: 0,
             kept: Vec::new(),
             contents: 0,
+            snapshots: Vec::new(),
         })
     }
 
@@ -203,7 +208,7 @@ impl<'w> SharedTree<'w> {
                 return Err(Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, format!("{name} has changed")).into());
             }
         }
-        Ok(())
+        self.check_snapshots().await
     }
 
     async fn execute(&self, door: Door, call: &Call) -> Result<Result<Reply, Errno>, Interruption> {

@@ -205,6 +205,7 @@ impl Drop for Mounted {
     }
 }
 
+/// The limit only ends a script that hangs. On a busy machine, git needs ten minutes for its thousands of requests.
 fn ended(child: Child) -> CommandResult {
-    finish(child, 15 * TIMEOUT).into()
+    finish(child, 40 * TIMEOUT).into()
 }

@@ -148,11 +148,6 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     // The file has many small chunks, in groups that are stored on different nodes.
     const CHUNKS: usize = 24 * 16;
     let cluster = Cluster::start(1, 5);
-    // With this long limit, the killed nodes are not declared dead one after the other. The test shortens the limit
-    // later.
-    cluster
-        .run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=1s", "dead_after_ms=1h"])
-        .succeeds();
     let scratch = cluster.scratch();
     let (file, content) = (scratch.path().join("source"), bytes(CHUNKS * 65_536, 46));
     std::fs::write(&file, &content).expect("a file");
@@ -168,6 +163,11 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     let alone = before.iter().filter(|holders| holders.intersection(&left).count() == 1).count();
     assert!(alone > 0 && alone < CHUNKS, "by chance, {alone} of {CHUNKS} chunks have one copy left");
 
+    // With this long limit, the killed nodes are not declared dead one after the other. The test shortens the limit
+    // later.
+    cluster
+        .run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=1s", "dead_after_ms=1h"])
+        .succeeds();
     for node in lost {
         cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds();
     }

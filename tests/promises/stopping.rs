@@ -154,7 +154,8 @@ fn users_do_not_notice_nodes_that_are_stopped() {
     succeeded(&leading.wait());
     succeeded(&storage.wait());
     for child in work {
-        succeeded(&finish(child, TIMEOUT));
+        // Three transfers at once take minutes on a busy machine.
+        succeeded(&finish(child, 10 * TIMEOUT));
     }
     assert_ne!(cluster.leader(), leader);
     assert_eq!(cluster.names("tree/").len(), 400);

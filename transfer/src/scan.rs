@@ -14,6 +14,7 @@ use dfs_client::local_file::{Links, blocking};
 use dfs_client::{ClientError, Listing};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::name::{FileName, InvalidName, NameBytes};
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transport::world::World;
 use std::ffi::OsStr;
@@ -73,10 +74,15 @@ impl Scan {
                 Ok(entries)
             }
             Scan::Cluster(listing, tree) => {
-                while tree.entries.len() < LIST_PAGE_MAX
-                    && let Some(listed) = listing.next_entry().await?
-                {
-                    tree.add(listed)?;
+                while tree.entries.len() < LIST_PAGE_MAX {
+                    match listing.next_entry().await {
+                        // The next call gets this error again.
+                        Err(ClientError::Refused(Refusal::NameTooLong)) if !tree.entries.is_empty() => break,
+                        next => {
+                            let Some(listed) = next? else { break };
+                            tree.add(listed)?;
+                        }
+                    }
                 }
                 Ok(std::mem::take(&mut tree.entries))
             }

@@ -283,6 +283,10 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
         (0, _) | (_, None) => String::new(),
     };
     match summary.restorable_bytes {
+        bytes if *summary.snapshot_bytes > bytes => {
+            let kept = ByteCount(*summary.snapshot_bytes);
+            advise(format!("{pending}{add}, or delete snapshots, which keep {kept}; list them")).run("snapshot list")
+        }
         0 => advise(format!("{pending}{add}, or delete files and `dfs-cli purge` them; see what uses the space"))
             .run("du"),
         bytes => {
@@ -300,7 +304,7 @@ fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
         )
     } else if matches!(reason, Refusal::QuotaExceeded(_)) {
         advise("raise the quota of the root, or delete files; list the quotas").run("quota")
-    } else if matches!(reason, Refusal::DisksFull { .. }) {
+    } else if matches!(reason, Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) {
         free_space(summary)
     } else {
         advise("start the storage nodes that are down, or add nodes; see their state").run("nodes")

@@ -62,9 +62,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::NotObserver { user }) => {
             return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
         }
-        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot)) => {
-            "see `dfs-cli snapshot list`"
-        }
+        ClientError::Refused(Refusal::Snapshot(
+            SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot | SnapshotRefusal::TooDeep,
+        )) => "see `dfs-cli snapshot list`",
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"
         }
@@ -126,6 +126,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
         ClientError::Refused(Refusal::DisksFull { .. }) => {
             "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the space"
+        }
+        ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => {
+            "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli snapshot list`"
         }
         ClientError::TooFewDomains(_) => {
             "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"

@@ -79,12 +79,14 @@ fn deleted(summary: &ClusterSummary) -> String {
     let restorable = format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes));
     let waits = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
     let freed = format!("{} to be freed by the storage nodes{waits}", ByteCount(summary.pending_deletion_bytes));
-    match (summary.restorable_bytes, summary.pending_deletion_bytes) {
-        (0, 0) => "nothing".to_owned(),
-        (_, 0) => restorable,
-        (0, _) => freed,
-        _ => format!("{restorable}; {freed}"),
-    }
+    let kept = format!("{} in snapshots", ByteCount(*summary.snapshot_bytes));
+    let parts = [
+        (summary.restorable_bytes, restorable),
+        (*summary.snapshot_bytes, kept),
+        (summary.pending_deletion_bytes, freed),
+    ];
+    let parts = Vec::from_iter(parts.into_iter().filter(|(bytes, _)| *bytes > 0).map(|(_, text)| text));
+    if parts.is_empty() { "nothing".to_owned() } else { parts.join("; ") }
 }
 
 /// Describes the backups of the metadata that storage nodes keep.

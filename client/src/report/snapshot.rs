@@ -30,6 +30,8 @@ pub struct SnapshotRootReport {
 pub struct SnapshotReport {
     /// Its name.
     pub name: String,
+    /// A decimal number that no other snapshot has, also none that had this name before.
+    pub id: String,
     /// When it was taken, in RFC 3339.
     pub time: String,
     /// Who has taken it; null for the schedule.
@@ -73,12 +75,12 @@ impl SnapshotRootReport {
 }
 
 impl From<SnapshotInfo> for SnapshotReport {
-    fn from(SnapshotInfo { name, time, author, is_held, files, bytes, .. }: SnapshotInfo) -> SnapshotReport {
+    fn from(SnapshotInfo { id, name, time, author, is_held, files, bytes, .. }: SnapshotInfo) -> SnapshotReport {
         let by = match author {
             SnapshotAuthor::Schedule => None,
             SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) => Some(user),
         };
-        SnapshotReport { name, time: rfc3339(time), by, held: is_held, files, size_bytes: bytes }
+        SnapshotReport { name, id: id.to_string(), time: rfc3339(time), by, held: is_held, files, size_bytes: bytes }
     }
 }
 

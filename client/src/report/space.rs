@@ -2,6 +2,8 @@
 
 use crate::failure::{Failure, FailureKind};
 use crate::{NameBytes, Tree};
+use dfs_core::unit::ByteCount;
+use dfs_core::unit::count;
 use dfs_core::wire::metadata::{ClusterSummary, KeeperKind, KeeperNames, QuotaEffect, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -74,8 +76,20 @@ pub struct SpaceReport {
     pub file_bytes: u64,
     /// Total size of the deleted and replaced files that can be restored.
     pub restorable_bytes: u64,
+    /// The size of what nothing but snapshots keeps.
+    pub snapshot_bytes: u64,
     /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
     pub keepers: Option<Vec<KeeperUsageReport>>,
+}
+
+impl SpaceReport {
+    /// Says in one line what uses the space.
+    #[must_use]
+    pub fn contents(&self) -> String {
+        let (files, bytes) = (count(self.files, "file", "files"), ByteCount(self.file_bytes));
+        let kept = (self.snapshot_bytes > 0).then(|| format!("; snapshots keep {}", ByteCount(self.snapshot_bytes)));
+        format!("{files} ({bytes}); {} can be undeleted{}", ByteCount(self.restorable_bytes), kept.unwrap_or_default())
+    }
 }
 
 /// An amount of space.
@@ -105,6 +119,7 @@ impl From<ClusterSummary> for SpaceReport {
             files: summary.files,
             file_bytes: summary.file_bytes,
             restorable_bytes: summary.restorable_bytes,
+            snapshot_bytes: *summary.snapshot_bytes,
             keepers: None,
         }
     }

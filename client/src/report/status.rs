@@ -39,6 +39,8 @@ pub struct StatusReport {
     pub open_uploads: u64,
     /// The size of the deleted and replaced files that can still be restored.
     pub restorable_bytes: u64,
+    /// The size of what nothing but snapshots keeps.
+    pub snapshot_bytes: u64,
     /// The size of the blobs that no file uses any more, and that storage nodes have not deleted yet.
     pub pending_deletion_bytes: u64,
     /// The space on the storage nodes of files that a recovery of the metadata has lost.
@@ -85,6 +87,7 @@ impl StatusReport {
             chunks: summary.chunks,
             open_uploads: summary.open_uploads,
             restorable_bytes: summary.restorable_bytes,
+            snapshot_bytes: *summary.snapshot_bytes,
             pending_deletion_bytes: summary.pending_deletion_bytes,
             unknown_bytes: summary.unknown_bytes,
             deletion_waits_for: summary.freeing_waits.map(|wait| wait.to_string()),

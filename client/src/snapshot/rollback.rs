@@ -5,6 +5,7 @@
 
 use super::Snapshots;
 use crate::error::{ClientError, ErrorKind};
+use crate::failure::{Failure, FailureKind};
 use crate::tree::Tree;
 use crate::upload::StagedUpload;
 use crate::writer::{FileChange, FileWriter, Replace};
@@ -12,11 +13,12 @@ use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
+use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect, FileAttributes, FileInfo,
     FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SnapshotRefusal,
 };
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Directories are moved back in this many rounds at most. Those that are still elsewhere are copied.
@@ -34,12 +36,28 @@ pub struct RollbackRequest {
 }
 
 /// What a rollback has changed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Rollback {
     /// Number of names of files that have got their former contents or attributes.
     pub files: u64,
     /// Number of files and directories that the snapshot lacks. They are in the trash.
     pub removed: u64,
+    /// The names below the restored directory that are not as they were, with the reasons.
+    pub failed: BTreeMap<NameBytes, ClientError>,
+}
+
+impl Rollback {
+    /// Fails unless all names were restored.
+    ///
+    /// # Errors
+    /// [`Rollback::failed`] is not empty.
+    pub fn check(&self) -> Result<(), Failure> {
+        let Some((name, error)) = self.failed.first_key_value() else { return Ok(()) };
+        let names = count(self.failed.len() as u64, "name was", "names were");
+        let kind = if error.kind() == ErrorKind::Denied { FailureKind::Denied } else { FailureKind::Refused };
+        Err(Failure::new(kind, format_args!("{names} not restored; the first is {name}: {error}"))
+            .hint("remove what is in the way, and run the same command again"))
+    }
 }
 
 impl Snapshots {
@@ -89,7 +107,7 @@ impl Snapshots {
     /// Restores a snapshot or a part of it. Calls `progress` for each name.
     ///
     /// # Errors
-    /// The snapshot or the part does not exist, `to` exists, or a change is refused.
+    /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A refused change does not stop the others.
     pub async fn roll_back(&self, request: &RollbackRequest, progress: &dyn Fn()) -> Result<Rollback, ClientError> {
         let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
         let live = request.to.as_ref().map_or_else(|| join(self.prefix(), part), |to| to.as_bytes().to_vec());
@@ -100,11 +118,18 @@ impl Snapshots {
             live,
             is_copy: request.to.is_some(),
             shared: BTreeSet::new(),
+            linked: BTreeMap::new(),
+            directories: Vec::new(),
             done: Rollback::default(),
         };
         let mut names = BTreeMap::new();
         if let Some(to) = &request.to {
-            run.then(b"").await?.ok_or(ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()))?;
+            if run.then(b"").await?.is_none() {
+                return Err(match request.part {
+                    Some(_) => ClientError::NotFound { target: FileName::new(run.past)?.into() },
+                    None => ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()),
+                });
+            }
             if run.now(b"").await?.is_some() {
                 return Err(ClientError::NameExists { name: to.clone() });
             }
@@ -173,6 +198,10 @@ struct Run {
     is_copy: bool,
     /// The changed inodes that can have other names outside of `live`. Those must keep their present bytes.
     shared: BTreeSet<InodeId>,
+    /// The live inode of each file with hard links that was restored, by its inode in the snapshot.
+    linked: BTreeMap<InodeId, InodeId>,
+    /// The directories that get their attributes at the end, the highest first.
+    directories: Vec<(Vec<u8>, DirectoryInfo)>,
     done: Rollback,
 }
 
@@ -213,59 +242,105 @@ impl Run {
         Ok(has_moved)
     }
 
-    /// Restores these names, and all below those that are marked as deep. Each directory comes before its entries.
+    /// Restores these names, and all below those that are marked as deep.
     async fn restore(&mut self, mut names: BTreeMap<Vec<u8>, bool>, progress: &dyn Fn()) -> Result<(), ClientError> {
-        let (mut directories, mut files, mut linked) = (Vec::new(), Vec::new(), BTreeMap::new());
+        // A file may fit into its quota only after later names were removed.
+        let mut waiting = usize::MAX;
+        loop {
+            self.restore_in_order(names, progress).await?;
+            let lacking = self.done.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
+            names = lacking.map(|(name, _)| (name.to_vec(), true)).collect();
+            if names.is_empty() || names.len() >= std::mem::replace(&mut waiting, names.len()) {
+                break;
+            }
+            self.done.failed.retain(|_, error| error.kind() != ErrorKind::Quota);
+        }
+        // Their entries have changed their times.
+        for (name, then) in std::mem::take(&mut self.directories).into_iter().rev() {
+            let set = match self.now(&name).await {
+                Ok(Some(now @ ListEntry::Directory(_))) => self.set_facts(&now, &ListEntry::Directory(then)).await,
+                other => other.map(|_| false),
+            };
+            self.note(&name, set)?;
+        }
+        Ok(())
+    }
+
+    /// Each directory comes before its entries.
+    async fn restore_in_order(
+        &mut self,
+        mut names: BTreeMap<Vec<u8>, bool>,
+        progress: &dyn Fn(),
+    ) -> Result<(), ClientError> {
         while !names.is_empty() {
             let batch = Vec::from_iter(std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX));
             let both = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.then(name), self.now(name));
-            let found: Vec<_> = stream::iter(&batch).map(both).buffered(CHANGES_IN_FLIGHT_MAX).try_collect().await?;
-            for ((name, is_deep), (then, mut now)) in batch.into_iter().zip(found) {
-                let is_directory = |entry: &ListEntry| matches!(entry, ListEntry::Directory(_));
-                if let Some(other) =
-                    now.take_if(|now| then.as_ref().is_none_or(|then| is_directory(then) != is_directory(now)))
-                {
-                    self.remove(other).await?;
-                }
-                match (then, now) {
-                    (Some(ListEntry::Directory(then)), now) => {
-                        if is_deep {
-                            for above in [&self.past].into_iter().chain(now.is_some().then_some(&self.live)) {
-                                let entries = self.entries(&join(above, &name)).await?;
-                                names.extend(entries.iter().map(|entry| (join(&name, base_of(entry)), true)));
-                            }
-                        }
-                        if now.is_none() || then.is_kept {
-                            self.make_directory(&name, &then, now).await?;
-                        }
-                        directories.push((name, then));
-                    }
-                    (Some(ListEntry::File(then)), now) => {
-                        let now = if let Some(ListEntry::File(now)) = now { Some(now) } else { None };
-                        let step = FileStep { name: FileName::new(join(&self.live, &name))?, then, now };
-                        if step.then.links > 1 {
-                            self.done.files += u64::from(self.restore_link(step, &mut linked).await?);
-                        } else {
-                            files.push(step);
-                        }
-                    }
-                    (None, _) => {}
-                }
+            let (found, mut files) = (join_all(Vec::from_iter(batch.iter().map(both))).await, Vec::new());
+            for ((name, is_deep), found) in batch.into_iter().zip(found) {
+                let step = match found {
+                    Ok(found) => self.restore_name(&name, found, is_deep.then_some(&mut names)).await,
+                    Err(error) => Err(error),
+                };
+                files.extend(self.note(&name, step)?.flatten().map(|step| (name, step)));
                 progress();
             }
-            let restored = stream::iter(files.drain(..))
-                .map(|step| self.restore_file(step))
-                .buffer_unordered(CHANGES_IN_FLIGHT_MAX);
-            self.done.files +=
-                restored.try_fold(0, async |count, (_, is_changed)| Ok(count + u64::from(is_changed))).await?;
-        }
-        // Their entries have changed their times.
-        for (name, then) in directories.into_iter().rev() {
-            if let Some(ListEntry::Directory(now)) = self.now(&name).await? {
-                self.set_facts(&ListEntry::Directory(now), &ListEntry::Directory(then)).await?;
+            let (batch, steps): (Vec<_>, Vec<_>) = files.into_iter().unzip();
+            let restored = join_all(Vec::from_iter(steps.into_iter().map(|step| self.restore_file(step)))).await;
+            for (name, restored) in batch.iter().zip(restored) {
+                self.done.files += u64::from(self.note(name, restored)?.is_some_and(|(_, is_changed)| is_changed));
             }
         }
         Ok(())
+    }
+
+    /// Restores one name, unless it is that of a file without further links. If it is a directory, `below` gets its entries.
+    async fn restore_name(
+        &mut self,
+        name: &[u8],
+        (then, mut now): (Option<ListEntry>, Option<ListEntry>),
+        below: Option<&mut BTreeMap<Vec<u8>, bool>>,
+    ) -> Result<Option<FileStep>, ClientError> {
+        let is_directory = |entry: &ListEntry| matches!(entry, ListEntry::Directory(_));
+        if let Some(other) = now.take_if(|now| then.as_ref().is_none_or(|then| is_directory(then) != is_directory(now)))
+        {
+            self.remove(other).await?;
+        }
+        match then {
+            Some(ListEntry::Directory(then)) => {
+                if let Some(names) = below {
+                    for above in [&self.past].into_iter().chain(now.is_some().then_some(&self.live)) {
+                        let entries = self.entries(&join(above, name)).await?;
+                        names.extend(entries.iter().map(|entry| (join(name, base_of(entry)), true)));
+                    }
+                }
+                if now.is_none() || then.is_kept {
+                    self.make_directory(name, &then, now).await?;
+                }
+                self.directories.push((name.to_vec(), then));
+            }
+            Some(ListEntry::File(then)) => {
+                let now = if let Some(ListEntry::File(now)) = now { Some(now) } else { None };
+                let step = FileStep { name: FileName::new(join(&self.live, name))?, then, now };
+                if step.then.links == 1 {
+                    return Ok(Some(step));
+                }
+                self.done.files += u64::from(self.restore_link(name, step).await?);
+            }
+            None => {}
+        }
+        Ok(None)
+    }
+
+    /// Records why a name is not restored. Fails only if the other names cannot be restored either.
+    fn note<T>(&mut self, name: &[u8], result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+        match result {
+            Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => Err(error),
+            Err(error) => {
+                self.done.failed.insert(name.into(), error);
+                Ok(None)
+            }
+            Ok(value) => Ok(Some(value)),
+        }
     }
 
     /// Makes a directory that stays while its entries are replaced.
@@ -319,28 +394,31 @@ impl Run {
         Ok(())
     }
 
-    /// Restores one name of a file with hard links. `linked` has the live inode of each such file that was restored before.
-    async fn restore_link(
-        &self,
-        mut step: FileStep,
-        linked: &mut BTreeMap<InodeId, InodeId>,
-    ) -> Result<bool, ClientError> {
+    /// Restores one name of a file with hard links.
+    async fn restore_link(&mut self, name: &[u8], mut step: FileStep) -> Result<bool, ClientError> {
         let (original, mut is_linked) = (step.then.inode.original(), false);
-        let wanted =
-            linked.get(&original).copied().or((!self.is_copy && !self.shared.contains(&original)).then_some(original));
+        let wanted = self
+            .linked
+            .get(&original)
+            .copied()
+            .or((!self.is_copy && !self.shared.contains(&original)).then_some(original));
         if let Some(wanted) = wanted.filter(|wanted| step.now.as_ref().is_none_or(|now| now.inode != *wanted)) {
             match self.tree.link(wanted, step.name.clone(), true).await {
                 Ok(ListEntry::File(file)) => (step.now, is_linked) = (Some(file), true),
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                // A grant can be younger than the link. The name then gets a file of its own.
+                Err(error @ ClientError::Refused(Refusal::CrossesMark)) if self.linked.contains_key(&original) => {
+                    self.note(name, Err::<(), _>(error))?;
+                }
                 // The file has expired, or has left the directory.
                 _ => {}
             }
         }
-        if linked.contains_key(&original) && step.now.as_ref().map(|now| now.inode) == wanted {
+        if self.linked.contains_key(&original) && step.now.as_ref().map(|now| now.inode) == wanted {
             return Ok(is_linked);
         }
         let (inode, is_changed) = self.restore_file(step).await?;
-        linked.insert(original, inode);
+        self.linked.insert(original, inode);
         Ok(is_linked || is_changed)
     }
 

@@ -84,7 +84,11 @@ impl Namespace {
         let mut entries: Vec<_> =
             entries.filter(|it| it.text().starts_with(&request.prefix) && Some(it.text()) > request.after).collect();
         entries.sort_by_key(ListEntry::text);
-        EntryPage { more: entries.len() > PAGE, entries: entries.into_iter().take(PAGE).collect() }
+        EntryPage {
+            passed: Default::default(),
+            more: entries.len() > PAGE,
+            entries: entries.into_iter().take(PAGE).collect(),
+        }
     }
 
     pub fn list_deleted(&self, request: &ListDeleted) -> DeletedPage {
@@ -160,6 +164,8 @@ impl Namespace {
 
     pub fn make_directory(&mut self, key: RequestKey, request: MakeDirectory) -> Result<DirectoryInfo, Refusal> {
         let directory = DirectoryInfo {
+            snapshot: Default::default(),
+
             inode: InodeId(self.draw()),
             parent: InodeId::ROOT,
             name: request.path.name,

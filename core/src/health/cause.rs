@@ -34,7 +34,10 @@ impl Refusal {
                 Cluster(&[Kind::NodeOverloaded, Kind::NoLeader, Kind::StorageDisksHang, Kind::MetadataDiskHangs])
             }
             Refusal::Internal => Cluster(&[Kind::ActorRestarts]),
-            Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) | Refusal::DisksFull { .. } => {
+            Refusal::TooFewNodes { .. }
+            | Refusal::TooFewDomains(_)
+            | Refusal::DisksFull { .. }
+            | Refusal::DisksFullWithSnapshots { .. } => {
                 Cluster(&[Kind::UploadsRefused, Kind::StorageNodesDegraded, Kind::StorageDisksFull])
             }
             Refusal::MetadataFull => Cluster(&[Kind::UploadsRefused, Kind::MetadataDisksFull]),

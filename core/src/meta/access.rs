@@ -19,6 +19,7 @@ mod listing;
 mod lock;
 pub mod lost_claim;
 mod object;
+mod past;
 mod permit;
 mod query;
 mod reserved_name;

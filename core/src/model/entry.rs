@@ -1,6 +1,7 @@
 //! Describes files and directories, as the results of changes and of queries.
 
 use super::{ExtendedAttributes, FileAttributes};
+use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::name::{FileName, NameBytes};
 use crate::time::FileTime;
@@ -79,9 +80,34 @@ pub struct DirectoryInfo {
     pub changed: FileTime,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
+    /// The number of the snapshot that it is in, if any. [`CommitNumber::NOW`] for the directory that has the snapshots of a root.
+    pub snapshot: Added<2, Option<CommitNumber>>,
+}
+
+impl DirectoryInfo {
+    /// Like [`ListEntry::in_snapshot`] for the directory that contains this one.
+    #[must_use]
+    pub fn parent_in_snapshot(&self) -> Option<Revision> {
+        let commit = self.snapshot.filter(|_| self.parent.is_in_snapshots())?;
+        Some(Revision {
+            inode: self.parent,
+            commit: if self.parent == self.inode { CommitNumber::NOW } else { commit },
+        })
+    }
 }
 
 impl ListEntry {
+    /// Returns its id together with the number of its snapshot, if it is in one.
+    #[must_use]
+    pub fn in_snapshot(&self) -> Option<Revision> {
+        match self {
+            ListEntry::File(file) => file.inode.is_in_snapshots().then(|| file.revision()),
+            ListEntry::Directory(directory) => {
+                directory.snapshot.map(|commit| Revision { inode: directory.inode, commit })
+            }
+        }
+    }
+
     /// Returns the type, times, permissions and owner.
     #[must_use]
     pub fn attributes(&self) -> FileAttributes {

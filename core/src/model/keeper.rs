@@ -96,12 +96,16 @@ impl KeeperKind {
     }
 
     /// Returns true if a keeper of this kind has a number of copies that [`SetKeeperCopies`] can change. Displaced bytes follow
-    /// their file, a held file has no directory to follow, the client of an upload has chosen its number, and a snapshot never changes.
+    /// their file, a held file has no directory to follow, and the client of an upload has chosen its number.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
-            KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Trash => true,
-            KeeperKind::Held | KeeperKind::Displaced | KeeperKind::Upload | KeeperKind::Snapshot => false,
+            KeeperKind::File
+            | KeeperKind::OlderVersion
+            | KeeperKind::Part
+            | KeeperKind::Trash
+            | KeeperKind::Snapshot => true,
+            KeeperKind::Held | KeeperKind::Displaced | KeeperKind::Upload => false,
         }
     }
 }

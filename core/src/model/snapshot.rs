@@ -1,10 +1,10 @@
 //! Snapshots of directories, and their schedules. A directory that has either is called a *root*.
 
 use super::FileTarget;
-use crate::id::{CommitNumber, InodeId};
+use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
     SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX, SNAPSHOT_ROOTS_MAX,
-    SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX,
+    SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX, USER_SNAPSHOTS_MAX,
 };
 use crate::name::FileName;
 use crate::time::{DAY_MS, WallTime};
@@ -24,6 +24,8 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 /// A snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
+    /// Tells it apart from every other snapshot, also from one that had its name before.
+    pub id: SnapshotId,
     /// It has all commits with lower numbers. No commit and no other snapshot has this one.
     pub number: CommitNumber,
     /// Its directory.
@@ -172,13 +174,17 @@ pub enum SnapshotRefusal {
     TooMany,
     #[error("a schedule can keep at most {SCHEDULED_SNAPSHOTS_MAX} snapshots")]
     ScheduleTooLong,
-    #[error("too many directories have snapshots: {SNAPSHOT_ROOTS_MAX} in all, half of them for users")]
+    #[error(
+        "too many directories have snapshots: {SNAPSHOT_ROOTS_MAX} in all, half of them for users, {USER_SNAPSHOT_ROOTS_MAX} for one user"
+    )]
     TooManyRoots,
     #[error(
         "directories with snapshots nest at most {SNAPSHOT_NESTING_MAX} deep, and one level is left to administrators"
     )]
     TooDeep,
-    #[error("the snapshots of the directory keep more than {SNAPSHOT_QUOTAS_MAX} times its quota; delete some")]
+    #[error(
+        "the snapshots of this directory and of your other ones keep more than {SNAPSHOT_QUOTAS_MAX} times its quota; delete some"
+    )]
     KeepTooMuch,
     #[error("the hard links in the directory have not been checked yet")]
     LinksUnchecked,
@@ -190,6 +196,10 @@ pub enum SnapshotRefusal {
     IsRoot,
     #[error("a snapshot was deleted during the comparison; run it again")]
     DeletedMeanwhile,
+    #[error("name the earlier snapshot first")]
+    WrongOrder,
+    #[error("only the size of a whole snapshot is known: see `snapshot list`, or run du in a mount")]
+    NoUsage,
 }
 
 impl SnapshotInfo {

@@ -163,6 +163,8 @@ crate::requests! {
         136 list_roots      ListRoots                => RootPage          [Client, Metadata] User;
         137 list_snapshots  ListSnapshots            => Vec<SnapshotInfo> [Client, Metadata] Lookup;
         138 diff_snapshots  DiffSnapshots            => DiffPage          [Client, Metadata] List;
+        139 open_in_snapshot OpenInSnapshot          => OpenedEntry       [Client, Metadata] Lookup;
+        140 list_in_snapshot ListInSnapshot          => EntryPage         [Client, Metadata] List;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

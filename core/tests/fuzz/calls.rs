@@ -24,5 +24,5 @@ calls! {
     ListHolders, Once<RemoveHost>, RevokeIssuers,
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ResumeSession,
-    PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots,
+    PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
 }

@@ -46,7 +46,7 @@ pub fn option(key: &str, name: &[u8]) -> String {
 }
 
 /// Quotes bytes for the shell: POSIX.1-2024, sections 2.2.2 and 2.2.4.
-fn quoted(bytes: &[u8]) -> String {
+pub fn quoted(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./@:+,".contains(byte);
     // Other characters may be invisible, or change the direction of the text.
     let is_visible = |letter: char| letter == ' ' || letter.is_ascii_graphic() || letter.is_alphanumeric();

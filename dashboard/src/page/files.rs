@@ -12,9 +12,9 @@ use maud::{Markup, html};
 use std::time::Duration;
 
 /// Returns the file or directory that a page shows, unless it is the root.
-fn subject(route: &Route) -> Option<&FileName> {
+pub fn subject(route: &Route) -> Option<&FileName> {
     match route {
-        Route::Directory { name, .. } => name.as_ref(),
+        Route::Directory { name, .. } | Route::Snapshots { name } => name.as_ref(),
         Route::File { name, .. } => Some(name),
         _ => None,
     }
@@ -24,6 +24,9 @@ pub fn title(route: &Route) -> String {
     match route {
         Route::AtRisk => "Files at risk".to_owned(),
         Route::Trash { .. } => "Trash".to_owned(),
+        Route::Roots => "Snapshots".to_owned(),
+        Route::Snapshots { name: None } => "Snapshots of all files".to_owned(),
+        Route::Snapshots { name: Some(name) } => format!("Snapshots of {}", NameBytes::from(name.base())),
         _ => subject(route).map_or("Files".to_owned(), |name| NameBytes::from(name.base()).to_string()),
     }
 }
@@ -33,12 +36,18 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
     let current = match route {
         Route::AtRisk => Route::AtRisk,
         Route::Trash { .. } => Route::TRASH,
+        Route::Roots | Route::Snapshots { .. } => Route::Roots,
         _ => Route::ROOT,
     };
     let at_risk = context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
     let at_risk = if at_risk > 0 { format!("At risk ({})", grouped(at_risk)) } else { "At risk".to_owned() };
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
-    let lists = [("Browse", Route::ROOT), (at_risk.as_str(), Route::AtRisk), ("Trash", Route::TRASH)];
+    let lists = [
+        ("Browse", Route::ROOT),
+        (at_risk.as_str(), Route::AtRisk),
+        ("Trash", Route::TRASH),
+        ("Snapshots", Route::Roots),
+    ];
     let is_shown = |link: &Route| context.observation.is_observer || *link != Route::AtRisk;
     html! {
         div.title {

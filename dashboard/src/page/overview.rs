@@ -91,6 +91,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
     let files_note = html! {
         (ByteCount(summary.file_bytes)) " in files" br;
         a href=(Route::TRASH) { (ByteCount(summary.restorable_bytes)) " in the trash" }
+        @if *summary.snapshot_bytes > 0 { br; a href=(Route::Roots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" } }
     };
     let [zones, _, hosts] = summary.domains.map(|number| number as u64);
     let storage_note = html! { "On " (counted(hosts, "host", "hosts")) " in " (counted(zones, "zone", "zones")) };

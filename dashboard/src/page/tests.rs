@@ -9,6 +9,7 @@ use dfs_client::diagnosis::Diagnosis;
 use dfs_client::sample::{directory_info, file_info, metadata_node, no_report, report, storage_node, summary};
 use dfs_core::host::HostDisk;
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
+use dfs_core::id::{CommitNumber, InodeId, SnapshotId};
 use dfs_core::location::Location;
 use dfs_core::model::{DiskDescription, DiskFault};
 use dfs_core::name::FileName;
@@ -18,6 +19,7 @@ use dfs_core::wire::metadata::{
     Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind, Health, LackingChunks,
     ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
 };
+use dfs_core::wire::metadata::{RootInfo, SnapshotAuthor, SnapshotInfo};
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
 
@@ -136,9 +138,23 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     };
     let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
     let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![full], is_partial: true };
+    let root = RootInfo { inode: InodeId(2), directory: name.into(), schedule: Default::default(), kept_bytes: 1 };
+    let snapshot = SnapshotInfo {
+        id: SnapshotId(1),
+        number: CommitNumber(1),
+        root: root.inode,
+        name: "s".to_owned(),
+        time: NOW,
+        author: SnapshotAuthor::User(name.to_owned()),
+        is_held: true,
+        files: 1,
+        bytes: 1,
+    };
     let looked_up = [
+        (Route::Roots, Subject::Roots(vec![root; 1000])),
+        (Route::Snapshots { name: Some(path.clone()) }, Subject::Snapshots(vec![snapshot])),
         (Route::Usage { name: Some(path.clone()) }, Subject::Usage(usage)),
-        (Route::directory(path.clone()), Subject::Directory(EntryPage { entries, more: true })),
+        (Route::directory(path.clone()), Subject::Directory(EntryPage { entries, more: true, ..EntryPage::default() })),
         (Route::file(path), Subject::File(Box::new(map))),
         (Route::TRASH, Subject::Trash(trash)),
     ];
@@ -207,8 +223,15 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
     let others = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
     for page in others.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
         let html = shown(&restricted, &page);
-        let has_files =
-            matches!(page.0, Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } | Route::Usage { .. });
+        let has_files = matches!(
+            page.0,
+            Route::Directory { .. }
+                | Route::File { .. }
+                | Route::Trash { .. }
+                | Route::Usage { .. }
+                | Route::Roots
+                | Route::Snapshots { .. }
+        );
         assert_eq!(html.contains("Browse your files"), !has_files, "{}", page.0);
         // The lookups of this test are old enough for that notice.
         assert!(has_files || !html.contains("No metadata leader"), "{html}");

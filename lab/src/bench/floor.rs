@@ -117,7 +117,7 @@ impl Parts {
             Task::Download => &[(Part::Hop, 1.0), (Part::Sha256, 1.0), (Part::Crc32c, 1.0)],
             Task::SmallWrite => &[(Part::Call, copies + 1.0)],
             Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
-            Task::Create | Task::Stat | Task::List | Task::Delete => &[(Part::Call, 1.0)],
+            Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => &[(Part::Call, 1.0)],
         };
         needed.iter().map(|(part, times)| self.cost(*part).1 * times).sum()
     }

@@ -19,7 +19,7 @@ pub struct BenchReport {
 /// The results for one kind of operation.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct WorkReport {
-    /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or `delete`.
+    /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or `delete`. `bench snapshots` has further ones.
     pub work: &'static str,
     /// Number of operations in all rounds.
     pub operations: u64,

@@ -38,7 +38,7 @@ async fn work_is_repeated_in_parallel_until_the_time_is_over() {
 fn a_kind_of_work_is_done_once_however_often_it_is_named() {
     let (upload, download) = (Kind::Upload, Kind::Download);
     assert_eq!(unique(&[upload, download, upload]), [upload, download]);
-    assert_eq!(unique(&[]), Kind::ALL);
+    assert_eq!(unique(&[]), Kind::USUAL);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,7 @@
 //! The operations that the benchmark measures, and the loop that repeats them in parallel.
 
+mod snapshots;
+
 use super::Kind;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
@@ -11,6 +13,7 @@ use dfs_transport::world::World;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hdrhistogram::Histogram;
+use snapshots::SnapshotTask;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,6 +54,7 @@ pub enum Task {
     List,
     /// Delete the empty files that [`Create`](Task::Create) has created.
     Delete,
+    Snapshot(SnapshotTask),
 }
 
 /// Returns the operations to measure for a kind of work, in order. Later operations use the files of earlier ones.
@@ -60,6 +64,7 @@ pub fn tasks(kind: Kind) -> &'static [Task] {
         Kind::Download => &[Task::Download, Task::FirstByte],
         Kind::Small => &[Task::SmallWrite, Task::SmallRead],
         Kind::Metadata => &[Task::Create, Task::Stat, Task::List, Task::Delete],
+        Kind::Snapshots => snapshots::TASKS,
     }
 }
 
@@ -80,6 +85,7 @@ impl Task {
             Task::Stat => "stat",
             Task::List => "list",
             Task::Delete => "delete",
+            Task::Snapshot(task) => task.name(),
         }
     }
 }
@@ -139,6 +145,7 @@ pub struct Bench {
     /// Number of small files created in this round.
     small_files: Cell<u64>,
     empty_files: Cell<u64>,
+    snapshots: snapshots::Progress,
 }
 
 impl Bench {
@@ -154,6 +161,7 @@ impl Bench {
             round: Cell::new(0),
             small_files: Cell::new(0),
             empty_files: Cell::new(0),
+            snapshots: snapshots::Progress::default(),
         }
     }
 
@@ -208,6 +216,8 @@ impl Bench {
     pub async fn prepare(&self, task: Task) -> Result<(), Failure> {
         if task == Task::Download && self.round.get() == 0 {
             self.put(self.downloaded()?, self.large.clone()).await?;
+        } else if let Task::Snapshot(task) = task {
+            self.prepare_snapshots(task).await?;
         }
         Ok(())
     }
@@ -274,6 +284,7 @@ impl Bench {
                 };
                 self.repeat(many, self.empty_files.get(), delete).await
             }
+            Task::Snapshot(task) => self.measure_snapshots(task, many).await,
         }
     }
 
@@ -287,8 +298,9 @@ impl Bench {
         repeat(parallel, times, self.plan.duration, operation).await
     }
 
-    /// Deletes all files of the benchmark. Does not cancel interrupted uploads.
+    /// Deletes all files and snapshots of the benchmark. Does not cancel interrupted uploads.
     pub async fn clean_up(&self) -> Result<(), Failure> {
+        self.delete_snapshots().await?;
         delete_all(&self.client, self.prefix.clone()).await
     }
 }

@@ -27,6 +27,10 @@ impl FileSystem {
         let file = self.volume.files.get(handle)?;
         let (locker, LockRequest { mode, range, waits, .. }) = (self.locker(handle, &file, &request)?, request);
         let Some(mode) = mode else { return self.unlock(&file, locker.owner, range, None).await };
+        // Nothing can change a file in a snapshot. So it gets no exclusive lock, and a shared one excludes nobody.
+        if let Err(refusal) = file.inode.check_mutable() {
+            return if mode == LockMode::Shared { Ok(()) } else { Err(refusal) };
+        }
         // As on Linux. Otherwise two programs that both convert a shared lock would wait for ever.
         if locker.owner.kind == LockKind::Flock && mode == LockMode::Exclusive {
             let is_shared = self.volume.strongest_lock(&file, locker.owner, &range) == Some(LockMode::Shared);
@@ -43,6 +47,9 @@ impl FileSystem {
         let file = self.volume.files.get(handle)?;
         let locker = self.locker(handle, &file, &request)?;
         let lock = locker.lock(request.range, request.mode.ok_or(Errno::INVAL)?);
+        if file.inode.id.is_in_snapshots() {
+            return Ok(None);
+        }
         self.volume.find_conflict(&file, locker.owner, lock).await
     }
 

@@ -150,6 +150,8 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
     let (inode, attributes, extended) = (InodeId::ROOT, FileTime(1).into(), ExtendedAttributes::default());
     let (entries, subdirectories, is_kept, changed) = (3, 3, true, FileTime(10));
     let info = DirectoryInfo {
+        snapshot: Default::default(),
+
         inode,
         parent: inode,
         name: name(),

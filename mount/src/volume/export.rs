@@ -4,7 +4,8 @@ use super::Volume;
 use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::InodeNumber;
-use dfs_client::{FileTarget, InodeId};
+use dfs_client::{FileTarget, InodeId, Revision};
+use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::ListEntry;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -18,15 +19,20 @@ impl Volume {
         if let Some(inode) = self.live.get(id).filter(is_in_use) {
             return Ok(inode);
         }
+        // The directories of the snapshots of all roots share a series of ids.
+        if let Some(Revision { inode: root, commit: CommitNumber::NOW }) = self.live.in_snapshot(id)? {
+            Box::pin(self.find_by_handle(self.live.number(root.original()))).await?;
+        }
         let (tree, asked) = (self.client.tree(), Instant::now());
-        let found = tree.find_with_rights(FileTarget::Inode(id)).await.map_err(errno)?;
+        let found = self.request_inode(id).await?;
         let name = match &found.entry {
             Some(ListEntry::File(file)) if file.links > 0 => &file.name,
             Some(ListEntry::Directory(directory)) if id != InodeId::ROOT => &directory.name,
             _ => return Err(Errno::STALE),
         };
-        // The cluster tells only one name of a file with several.
-        let is_known = self.live.names.lock().of(id).len() > 0;
+        // The cluster tells only one name of a file with several. A snapshot has ids only after a lookup below the mounted directory.
+        let is_known =
+            self.live.names.lock().of(id).len() > 0 || id.is_in_snapshots() && !self.live.root.is_in_snapshots();
         if self.live.root != InodeId::ROOT && !is_known {
             match tree.find(FileTarget::Inode(self.live.root)).await.map_err(errno)? {
                 Some(ListEntry::Directory(root)) if name.as_bytes().starts_with(&root.name.prefix()) => {}
@@ -42,7 +48,7 @@ impl Volume {
     /// Returns the directory that has a directory. The mounted one has itself.
     pub async fn find_parent(self: &Arc<Self>, directory: &Arc<Inode>) -> Result<Arc<Inode>, Errno> {
         self.update_attributes(directory).await?;
-        let parent = if directory.id == self.live.root { directory.id } else { directory.state.lock().parent };
+        let parent = if directory.id == self.live.root { directory.id } else { self.live.parent_of(directory) };
         self.find_by_handle(self.live.number(parent)).await
     }
 }

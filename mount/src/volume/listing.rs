@@ -3,7 +3,6 @@
 //! After `.` and `..`, the files that the cluster does not know yet are sorted among those of the cluster. See [`crate::position`].
 
 use super::Volume;
-use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::{Entry, FileKind, HandleNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
@@ -12,7 +11,7 @@ use crate::position;
 use crate::walk::Walk;
 use dfs_client::NameBytes;
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::wire::metadata::{ListEntry, ListLevel};
+use dfs_core::wire::metadata::ListEntry;
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -105,8 +104,7 @@ impl Volume {
     ) -> Result<(Vec<ListEntry>, Option<NameBytes>), Errno> {
         let after = Some(after.clone()).filter(|after| !after.is_empty());
         let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
-        let request = ListLevel { start: directory.id, prefix: NameBytes::default(), after, limit };
-        let page = match self.client.tree().list_level_page(&request).await.map_err(errno) {
+        let page = match self.request_entries(directory.id, after, limit).await {
             Err(Errno::STALE | Errno::NOENT) if directory.state.lock().handle_missing(Instant::now()) => {
                 return Ok((Vec::new(), None));
             }
@@ -151,7 +149,7 @@ impl Volume {
             let mut attributes = self.attributes(&inode);
             // The kernel uses only the number of this entry.
             if name == ".." && parent.id != self.live.root {
-                attributes.number = self.live.number(parent.state.lock().parent);
+                attributes.number = self.live.number(self.live.parent_of(parent));
             }
             let is_cached = !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
             let left = (directory.asked + CACHE_TIME).saturating_duration_since(now);

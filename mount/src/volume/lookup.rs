@@ -1,15 +1,14 @@
 //! Finds the inodes of names and numbers. [`crate::walk`] says when a listing answers instead of the cluster.
 
 use super::Volume;
-use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::InodeNumber;
 use crate::limit::{CACHE_TIME, LISTED_AHEAD_ENTRIES};
 use crate::names::EntryName;
 use crate::state::{InodeState, Validity};
 use crate::walk::{FoundName, Walk};
-use dfs_client::{ErrorKind, FileTarget, NameBytes, Rights};
-use dfs_core::wire::metadata::{FoundEntry, ListEntry, ListLevel, OpenedEntry};
+use dfs_client::{NameBytes, Right, Rights};
+use dfs_core::wire::metadata::{FoundEntry, ListEntry, OpenedEntry};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ impl Volume {
             return self.follow(inode).await;
         }
         let asked = Instant::now();
-        let entry = self.client.tree().find(FileTarget::Inode(id)).await.map_err(errno)?.ok_or(Errno::STALE)?;
+        let entry = self.request_inode(id).await?.entry.ok_or(Errno::STALE)?;
         let inode = self.live.get_or_create(&entry, asked);
         self.inodes.lock().remember(&inode, 1);
         Ok(inode)
@@ -95,6 +94,9 @@ impl Volume {
     /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
     /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
     pub async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
+        if needed.has(Right::Write) {
+            inode.check_mutable()?;
+        }
         let is_allowed = |state: &InodeState| state.life.is_local() || needed.without(state.rights).is_empty();
         if is_allowed(&inode.state.lock()) {
             return Ok(());
@@ -126,12 +128,10 @@ impl Volume {
     /// Lists the files whose names follow this one.
     async fn list_ahead(&self, name: &EntryName, walk: &Arc<Walk>) -> Result<(), Errno> {
         let (after, asked) = (Some(NameBytes::from(&name.path()?.name)), Instant::now());
-        let request =
-            ListLevel { start: name.directory, prefix: NameBytes::default(), after, limit: LISTED_AHEAD_ENTRIES };
-        let page = match self.client.tree().list_level_page(&request).await {
+        let page = match self.request_entries(name.directory, after, LISTED_AHEAD_ENTRIES).await {
             // A lookup needs no right to list.
-            Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
-            page => page.map_err(errno)?,
+            Err(Errno::ACCESS) => return Ok(()),
+            page => page?,
         };
         for entry in page.entries.iter().filter(|entry| matches!(entry, ListEntry::File(_))) {
             let listed = EntryName::listed(name.directory, entry);
@@ -145,10 +145,7 @@ impl Volume {
 
     /// Asks the cluster what has a name. The reply also locates a small file, which saves its first read a request.
     async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
-        let OpenedEntry { entry, rights, is_sealed, locations } =
-            self.client.tree().open(FileTarget::Path(name.path()?)).await.map_err(errno)?;
-        // A mount names directories by their ids, and those in snapshots do not say in which.
-        let entry = entry.filter(|entry| !entry.inode().is_in_snapshots());
+        let OpenedEntry { entry, rights, is_sealed, locations } = self.request_name(name).await?;
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }
@@ -157,7 +154,7 @@ impl Volume {
 
     /// Compares what a request from the time `asked` has found under a name with the known names.
     fn compare(&self, name: &EntryName, entry: &ListEntry, asked: Instant) -> FoundName {
-        let (inode, names) = (entry.inode(), self.live.names.lock());
+        let (inode, names) = (self.live.id_of(entry), self.live.names.lock());
         // The time in the kernel's cache starts a little later.
         let is_cached = |other| names.seen(other).is_some_and(|seen| seen <= asked && asked < seen + 2 * CACHE_TIME);
         let mut siblings = names.of(inode).filter(|other| other.directory == name.directory && *other != name);
@@ -173,7 +170,7 @@ impl Volume {
         if let Some(known) = self.live.named(name) {
             if self.is_newer(name, asked) {
                 return Some(known);
-            } else if entry.map(ListEntry::inode) != Some(known.id) {
+            } else if entry.map(|entry| self.live.id_of(entry)) != Some(known.id) {
                 known.state.lock().expire(asked);
                 self.live.names.lock().remove(name);
             }
@@ -182,7 +179,7 @@ impl Volume {
         let inode = self.live.get_or_create(entry, asked);
         inode.state.lock().handle_found(Some(entry), asked);
         inode.state.lock().implied_name =
-            matches!(entry, ListEntry::Directory(it) if !it.is_kept).then(|| name.clone());
+            matches!(entry, ListEntry::Directory(it) if !it.is_kept && it.snapshot.is_none()).then(|| name.clone());
         // A listing does not say which rights its entries have. They have at least those of their directory.
         let inherited = self.live.get(name.directory).map(|directory| directory.state.lock().rights);
         inode.state.lock().rights = inherited.unwrap_or_default();
@@ -201,7 +198,9 @@ impl Volume {
 
     /// Returns true if the name is known to have gone since the time `asked`. The kernel would move a directory back to it.
     pub(super) fn is_obsolete(&self, name: &EntryName, entry: &ListEntry, asked: Instant) -> bool {
-        let Some(inode) = self.live.get(entry.inode()).filter(|_| !self.is_newer(name, asked)) else { return false };
+        let Some(inode) = self.live.get(self.live.id_of(entry)).filter(|_| !self.is_newer(name, asked)) else {
+            return false;
+        };
         let (names, state) = (self.live.names.lock(), inode.state.lock());
         state.links == 0 && asked < state.known_since
             || state.is_directory() && names.of(inode.id).any(|other| names.is_newer(other, asked))
@@ -209,8 +208,8 @@ impl Volume {
 
     /// Asks the cluster for the state of an inode.
     pub(super) async fn refresh(&self, inode: &Inode) -> Result<Validity, Errno> {
-        let (id, asked) = (inode.state.lock().id, Instant::now());
-        let found = self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno)?;
+        let (id, asked) = (if inode.id.is_in_snapshots() { inode.id } else { inode.state.lock().id }, Instant::now());
+        let found = self.request_inode(id).await?;
         let mut state = inode.state.lock();
         state.handle_rules(&found);
         Ok(state.handle_found(found.entry.as_ref(), asked))

@@ -160,7 +160,7 @@ impl Volume {
             uploaded,
             Err(ClientError::TooFewNodes { .. }
                 | ClientError::TooFewDomains(_)
-                | ClientError::Refused(Refusal::DisksFull { .. })
+                | ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. })
                 | ClientError::ChunkUnwritable { .. })
         );
         if lacks_nodes && self.is_full(inode).await { Err(FULL) } else { Ok(uploaded?) }
@@ -174,7 +174,8 @@ impl Volume {
     }
 
     async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
-        self.client.tree().space(charged_inode(inode)).await
+        let ids = [charged_inode(inode), self.live.root];
+        self.client.tree().space(ids.into_iter().find(|id| !id.is_in_snapshots()).unwrap_or(InodeId::ROOT)).await
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::object_tables::ObjectTables;
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
+use dfs_core::meta::inspect::PastKey;
 use dfs_core::meta::inspect::{
     BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget, ExtentRecord, FileClaims,
     FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord, InodeReservation, OldVersion, QueueBounds,
@@ -84,6 +85,8 @@ pub struct StateTables {
     /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     pub sessions: BTreeMap<SessionId, SessionRecord>,
+    /// The keys of the past rows of snapshots.
+    pub past_rows: BTreeSet<(PastKey, InodeId, CommitNumber)>,
     /// The past rows of snapshots that keep a blob: the blob, the root, the file and the snapshot.
     pub past_uses: BTreeSet<(BlobNumber, InodeId, InodeId, CommitNumber)>,
     /// The sessions that have expired, and can be resumed.
@@ -299,6 +302,7 @@ impl StateTables {
             Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
             Some(StateRecord::Session(id, session)) => set_row(&mut self.sessions, id, session, exists),
             Some(StateRecord::ExpiredSession(id, _)) => set_key(&mut self.expired_sessions, id, exists),
+            Some(StateRecord::Past(key, _)) => set_key(&mut self.past_rows, key, exists),
             Some(StateRecord::PastUse(key, ())) => set_key(&mut self.past_uses, key, exists),
             Some(StateRecord::Claims(inode, claims)) => set_row(&mut self.claims, inode, claims, exists),
             Some(StateRecord::ClaimedBy(claim, ())) => set_key(&mut self.claimed_by, claim, exists),

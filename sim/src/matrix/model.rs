@@ -15,6 +15,9 @@ pub const ACL: [u8; 44] = [
 /// The user metadata of each PUT. The first describes the bytes.
 pub const METADATA: [&str; 2] = ["mtime", "colour"];
 
+const NAMES: [&str; 2] = ["a", "b"];
+const STEPS_PER_SNAPSHOT: usize = 5;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
     Client,
@@ -28,13 +31,16 @@ pub enum Place {
     Plain,
     Quota,
     Bucket,
+    /// A bucket that gets snapshots. One of them is restored at the end.
+    Snapshots,
     Versioned,
     /// Each new version gets a retention.
     Locked,
 }
 
 impl Place {
-    pub const ALL: [Place; 5] = [Place::Plain, Place::Quota, Place::Bucket, Place::Versioned, Place::Locked];
+    pub const ALL: [Place; 6] =
+        [Place::Plain, Place::Quota, Place::Bucket, Place::Snapshots, Place::Versioned, Place::Locked];
 
     pub fn directory(self) -> String {
         format!("doors-{self:?}").to_lowercase()
@@ -115,6 +121,8 @@ pub trait Doors {
     async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String>;
     /// Returns the bytes of the files, and those of older versions.
     async fn usage(&mut self) -> Result<(u64, u64), String>;
+    async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
+    async fn restore_snapshot(&mut self, name: &str) -> Result<(), String>;
 }
 
 #[derive(Default)]
@@ -186,21 +194,41 @@ impl Model {
             .into_iter()
             .filter(|door| refusal(place, *door, Kind::Store).is_none());
         for (door, name) in Vec::from_iter(open.flat_map(|door| names.iter().map(move |name| (door, *name)))) {
-            let expected = self.files.get(name).cloned().map(|facts| match door {
-                Door::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
-                Door::Mount => facts,
-                Door::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
-            });
-            let seen = doors.look(door, name).await?;
-            if seen != expected {
-                return Err(format!("{door:?} shows {name} as {seen:?} instead of {expected:?}"));
-            }
+            expect(doors, door, name, self.files.get(name)).await?;
         }
         let current = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
         let (expected, seen) =
             ((current, if place >= Place::Versioned { self.stored - current } else { 0 }), doors.usage().await?);
         if seen == expected { Ok(()) } else { Err(format!("the usage is {seen:?} instead of {expected:?}")) }
     }
+}
+
+async fn expect(doors: &mut impl Doors, door: Door, name: &str, facts: Option<&Facts>) -> Result<(), String> {
+    let expected = facts.cloned().map(|facts| match door {
+        Door::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
+        Door::Mount => facts,
+        Door::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
+    });
+    let seen = doors.look(door, name).await?;
+    if seen == expected { Ok(()) } else { Err(format!("{door:?} shows {name} as {seen:?} instead of {expected:?}")) }
+}
+
+/// Checks each snapshot, which S3 does not show, and then restores the one with the number `restored`.
+async fn check_snapshots(
+    doors: &mut impl Doors,
+    snapshots: &[BTreeMap<&'static str, Facts>],
+    restored: usize,
+) -> Result<(), String> {
+    for (number, files) in snapshots.iter().enumerate() {
+        for name in NAMES {
+            for door in [Door::Client, Door::Mount, Door::S3] {
+                let facts = files.get(name).filter(|_| door != Door::S3);
+                expect(doors, door, &format!(".snapshots/{number}/{name}"), facts).await?;
+            }
+        }
+    }
+    doors.restore_snapshot(&restored.to_string()).await?;
+    Model { files: snapshots[restored].clone(), ..Model::default() }.check(doors, Place::Snapshots, &NAMES).await
 }
 
 /// Runs each cell `rounds` times in an empty place, in random order. `below` returns a random number below its argument.
@@ -213,7 +241,12 @@ pub async fn run(
     // What `undelete` would restore shows only when it runs.
     let round = CELLS.iter().map(|cell| (cell.0, cell.1)).chain([(Door::Client, Kind::Undelete); 2]);
     let (mut cells, mut model, mut done) = (Vec::from_iter(round).repeat(rounds), Model::default(), Vec::new());
+    let mut snapshots = Vec::new();
     while !cells.is_empty() {
+        if place == Place::Snapshots && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
+            doors.take_snapshot(&snapshots.len().to_string()).await?;
+            snapshots.push(model.files.clone());
+        }
         let ([name, other], at) = ([["a", "b"], ["a", "b"], ["b", "a"]][below(3)], below(cells.len()));
         let (door, kind) = match cells[at] {
             (_, Kind::Store | Kind::Undelete) => cells.swap_remove(at),
@@ -234,5 +267,9 @@ pub async fn run(
         };
         checked.map_err(|error| format!("{place:?}: {error}, after {}", done.join(", ")))?;
     }
-    Ok(())
+    if place != Place::Snapshots {
+        return Ok(());
+    }
+    let checked = check_snapshots(doors, &snapshots, below(snapshots.len())).await;
+    checked.map_err(|error| format!("{error}, after {}", done.join(", ")))
 }

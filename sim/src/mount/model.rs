@@ -19,6 +19,7 @@ type NodeNumber = usize;
 
 const ROOT: NodeNumber = 0;
 
+#[derive(Clone)]
 pub struct Model {
     nodes: Vec<Node>,
     handles: BTreeMap<(Door, Descriptor), Handle>,
@@ -28,7 +29,7 @@ pub struct Model {
     inodes: BTreeMap<u64, NodeNumber>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Node {
     entries: BTreeMap<String, NodeNumber>,
     /// The contents of a file that somebody may still see, oldest first. A directory has none.
@@ -309,6 +310,22 @@ impl Model {
     pub fn everything(&self) -> Vec<(String, Option<Bytes>)> {
         let nodes = self.below(ROOT, String::new()).into_iter();
         nodes.map(|(path, node)| (path, self.nodes[node].contents.last().cloned())).collect()
+    }
+
+    /// Returns true if the cluster must have the latest content of each file.
+    pub fn is_stored(&self) -> bool {
+        self.below(ROOT, String::new()).iter().all(|(_, node)| self.nodes[*node].writer.is_none())
+    }
+
+    /// Returns the same names and contents, without open files, working directories and inode numbers.
+    pub fn without_programs(&self) -> Model {
+        Model { nodes: self.nodes.clone(), ..Model::new() }
+    }
+
+    /// Returns true if two absolute paths lead to the same file or directory.
+    pub fn is_same_file(&self, first: &str, second: &str) -> bool {
+        let [first, second] = [first, second].map(|path| self.find(Door::Client, path).ok());
+        first.is_some() && first == second
     }
 
     /// Returns the files whose paths and contents are known, whether or not `call` takes effect.

@@ -186,6 +186,15 @@ impl Stage<'_> {
         self.step(format_args!("read {}", keeper.text), read).await;
     }
 
+    /// Deletes all snapshots, and waits until nothing is left of them.
+    pub async fn delete_snapshots(&self) {
+        let delete = async {
+            crate::snapshots::delete_each(self.observer()).await?;
+            eventually(async || self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()).await
+        };
+        self.step("delete all snapshots", delete).await;
+    }
+
     async fn require_first_body(&self, file: &FileInfo) -> Result<(), AnyError> {
         let (mut reader, mut bytes) = (self.observer().download(file, &Default::default())?, Vec::new());
         while let Some(piece) = reader.next().await? {

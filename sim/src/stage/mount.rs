@@ -36,6 +36,21 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{count} random calls"), calls).await;
     }
 
+    /// Makes this many random calls, and a random step with snapshots after every third one.
+    pub async fn use_snapshots_at_random(&self, tree: &mut SharedTree<'s>, count: u64) {
+        let mut random = self.cluster().fork_random();
+        let steps = async {
+            for number in 0..count {
+                tree.step(&mut random).await?;
+                if number % 3 == 0 {
+                    Box::pin(tree.snapshot_step(&mut random)).await?;
+                }
+            }
+            Ok(())
+        };
+        self.step(format_args!("{count} random calls beside snapshots"), steps).await;
+    }
+
     /// Lets programs in two mounts change each of this many files in random turns.
     pub async fn change_files_in_turns(&self, files: u64, turns: u64) {
         let (mut programs, mut random) = (self.start_programs().await, self.cluster().fork_random());

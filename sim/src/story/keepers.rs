@@ -2,9 +2,12 @@
 
 use super::space::minutes;
 use super::{Stage, Story, kib, seconds, story};
+use crate::fault::FaultKind::FullDisk;
 use crate::fault::FaultKind::{Crash, EmptyDisk};
 use crate::stage::Nodes::{AllStorage, Storage};
+use dfs_core::health::Problem;
 use dfs_core::settings::SettingKey;
+use dfs_core::wire::metadata::ClusterSummary;
 use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
 use dfs_core::wire::metadata::{Health, KeeperFate, KeeperKind};
 
@@ -12,6 +15,8 @@ pub(super) fn all() -> Vec<Story> {
     vec![
         story("snapshot-outlives-disks", 1, 4, snapshot_outlives_disks)
             .shows("A purged file that only a snapshot keeps is repaired and drained like any other."),
+        story("disks-full-of-snapshots", 1, 3, disks_full_of_snapshots)
+            .shows("Full disks cost no snapshot. The refusal says what snapshots keep, and they can still be deleted."),
         story("every-keeper-damaged", 1, 3, every_keeper_damaged)
             .shows("`verify` and `fsck` name each kind of keeper whose bytes are lost, and each can be given up (87, 171)."),
         story("keepers-follow-replication", 1, 4, keepers_follow_replication)
@@ -114,6 +119,24 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
     stage.expect_kept(&file, 3, Some(id)).await;
     stage.read_in_snapshot(&file).await;
     stage.set_mode(node, Active).await;
+}
+
+async fn disks_full_of_snapshots(stage: &Stage<'_>) {
+    let bucket = (stage.add_bucket("past", false, 3).await, "past");
+    let file = stage.make_keeper(KeeperKind::Snapshot, bucket, "gone").await;
+    stage.inject(FullDisk, AllStorage).await;
+    stage.wait(minutes(20)).await;
+    let names_snapshots = |status: &ClusterSummary| {
+        let mut refusals = status.problems.iter().filter_map(|problem| match problem {
+            Problem::UploadsRefused(refusal) => Some(refusal.to_string()),
+            _ => None,
+        });
+        refusals.any(|refusal| refusal.contains("snapshots keep "))
+    };
+    stage.expect_status("the refusal says what snapshots keep", names_snapshots).await;
+    stage.read_in_snapshot(&file).await;
+    stage.delete_snapshots().await;
+    stage.recover_all().await;
 }
 
 async fn lost_version_given_up(stage: &Stage<'_>) {

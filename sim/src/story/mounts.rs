@@ -16,6 +16,8 @@ pub(super) fn all() -> Vec<Story> {
     vec![
         story("two-mounts", 1, 3, two_mounts)
             .shows("Two mounts and the plain client see one file system, with close-to-open consistency."),
+        story("snapshots-of-mounts", 1, 3, with_snapshots)
+            .shows("Each snapshot stays what its directory was, at every door, and a restore brings that back."),
         story("two-mounts-one-file", 1, 3, one_file)
             .shows("Two mounts that change one open file in turns get the results of one local disk."),
         story("mount-in-versioned-bucket", 1, 3, in_versioned_bucket)
@@ -37,6 +39,12 @@ pub(super) fn all() -> Vec<Story> {
 async fn two_mounts(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call_at_random(&mut tree, 1_500).await;
+    stage.unmount(tree).await;
+}
+
+async fn with_snapshots(stage: &Stage<'_>) {
+    let mut tree = stage.mount().await;
+    stage.use_snapshots_at_random(&mut tree, 600).await;
     stage.unmount(tree).await;
 }
 

@@ -136,6 +136,16 @@ impl Doors for RealDoors<'_> {
         })
     }
 
+    async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {
+        self.s3.cluster.run(&["snapshot", "create", &self.mounted.prefix, name]).succeeds();
+        Ok(())
+    }
+
+    async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
+        self.s3.cluster.run(&["snapshot", "restore", &self.mounted.prefix, name, "--yes"]).succeeds();
+        Ok(())
+    }
+
     async fn usage(&mut self) -> Result<(u64, u64), String> {
         let usage = self.s3.cluster.json(&["du", "-s", &self.mounted.prefix]);
         usage["size_bytes"]
@@ -161,8 +171,8 @@ fn all_doors_agree_with_one_model_in_each_kind_of_place() {
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
     let mut table =
-        "| door | operation | directory | with a quota | bucket | with versioning | with object lock |\n".to_owned();
-    table += "|---|---|---|---|---|---|---|\n";
+        "| door | operation | directory | with a quota | bucket | with snapshots | with versioning | with object lock |\n".to_owned();
+    table += "|---|---|---|---|---|---|---|---|\n";
     for (door, kind, words) in CELLS {
         let cells = Place::ALL
             .map(|place| model::refusal(place, door, kind).map_or("yes".to_owned(), |why| format!("no: {why}")));

@@ -1,4 +1,4 @@
-//! Snapshots of what programs write through a mount, and their way back.
+//! Promises 200 to 202: snapshots of what programs write through a mount, and their way back.
 
 use super::Mounted;
 use crate::cluster::Cluster;
@@ -54,7 +54,7 @@ fn commands_that_read_files_read_snapshots() {
         $DFS cp -r $S/s $PREFIX/copied; $DFS sync dfs:$S/s dfs:$PREFIX/synced; diff -r $LOCAL/t copied; diff -r $LOCAL/t synced
         $DFS snapshot restore $PREFIX/t s --to $PREFIX/beside; describe beside | diff $LOCAL/before -; is new cat t/d/a
         fails 'no snapshot with this name' $DFS snapshot restore $PREFIX/t none --yes; fails 'already has' $DFS snapshot create $PREFIX/t s
-        fails Read-only mkdir t/.snapshots; fails cross-device ln t/b outside; [[ $($DFS verify $PREFIX/t) == *'2 files in snapshots'* ]]
+        fails Read-only mkdir t/.snapshots/new; fails cross-device ln t/b outside; [[ $($DFS verify $PREFIX/t) == *'2 files in snapshots'* ]]
         ln copied/b linked; fails $PREFIX/copied/b $DFS snapshot create $PREFIX/copied s
         $DFS snapshot hold $PREFIX/t s; fails held $DFS snapshot delete $PREFIX/t s; $DFS snapshot release $PREFIX/t s
         rm -r t/*; fails busy rmdir t; $DFS snapshot delete $PREFIX/t s; rmdir t"#;
@@ -90,4 +90,83 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
     );
     assert_eq!(s3.get("/kept?versions").send().values("Key"), ["a", "a", "a", "b", "b"]);
     s3.put("/kept/.snapshots/x").body("x").send().fails(403, "AccessDenied");
+}
+
+#[test]
+fn users_help_themselves_from_the_snapshots_in_a_mount() {
+    needs!("setfacl", "getfacl", "sqlite3", "flock");
+    let script = r#"mkdir -p t/d t/empty; echo old > t/d/a; ln t/d/a t/b; ln -s d/a t/soft; setfacl -m u:77:r t/b; $DFS put - $PREFIX/t/implied/f <<<x
+        head -c 5000000 /dev/urandom > t/big; sqlite3 t/db 'create table t(a); insert into t values (7)'; soon test -e t/implied/f; describe t > $LOCAL/before
+        test ! -e t/.snapshots; $DFS snapshot create $PREFIX/t s; echo new > t/d/a; dd if=/dev/zero of=t/big bs=1M count=1 conv=notrunc; rm t/soft t/db
+        $DFS snapshot create $PREFIX/t later; S=t/.snapshots; is $'later\ns' ls $S; [[ $(ls -a t) != *.snapshots* ]]; soon eval 'test $(stat -c %h $S) = 4'
+        describe $S/s | diff $LOCAL/before -; is $'old\nnew' cat $S/{s,later}/b; test $S/s/b -ef $S/s/d/a
+        is 3 eval 'stat -c %i t/b $S/*/b | sort -u | wc -l'; is 7 sqlite3 -readonly $S/s/db 'select * from t'; flock -s $S/s/b df $S/s
+        (cd $S/s/d; is $ROOT/$S/s/d env pwd -P; is "$(stat -c %i .. ../.. ../../..)" eval 'for up in . .. ../..; do ls -fi $up | awk '"'"'$2 == ".." { print $1 }'"'"'; done')
+        for change in "tee $S/s/b" "touch $S/s/b" "touch $S/new" "rm $S/s/b" "mkdir $S/s/x" "rmdir $S/s/empty" "rmdir $S" "mv $S/s/b $S/s/c" "mv t/b $S/s/c" \
+            "mv $S t/x" "chmod 777 $S/s/d" "setfacl -m u:1:r $S/s/b" "ln -s a $S/s/x" "truncate -s 0 $S/s/big" "flock -x $S/s/b true"; do fails Read-only $change </dev/null; done
+        fails cross-device ln $S/s/b t/linked
+        cp -a $S/s copied; describe copied | diff $LOCAL/before -; cp $S/s/big t/big; cmp t/big copied/big
+        exec 3< $S/s/db; cd $S/s/d; $DFS snapshot delete $PREFIX/t s; $DFS snapshot create $PREFIX/t s; soon eval '! ls 2>/dev/null'; fails Stale cat a; cd $ROOT
+        soon grep -q new $S/s/b; soon eval '! stat -L /dev/fd/3'; exec 3<&-"#;
+    let mounted = Mounted::shared();
+    mounted.run(&format!("{DESCRIBE}{script}"));
+    let alone = Mounted::start(Arc::clone(&mounted.cluster), format!("{}/t/.snapshots/later", mounted.prefix), &[]);
+    alone.run("is new cat d/a; df .; fails Read-only touch x");
+}
+
+#[test]
+fn why_and_replication_reach_what_snapshots_keep() {
+    needs!();
+    let script = r#"echo a > a; echo b > b; $DFS snapshot create $PREFIX s; rm a; $DFS purge -r $PREFIX --yes
+        [[ $($DFS why $PREFIX/a) == *.snapshots/s/a* ]]; $DFS replication $PREFIX --copies 1
+        for name in a b; do is 1 eval "$DFS stat --json $PREFIX/.snapshots/s/$name | grep -oP '\"replication\": *\K\d'"; done"#;
+    Mounted::new(Cluster::start(1, 3), &[]).run(script);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and root; .ci/nightly runs it"]
+fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
+    let script = r#"PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; chmod 755 $LOCAL $LOCAL/..; install -d -o nobody $LOCAL/run; install -d -m 700 -o nobody db
+        as() { setpriv --reuid nobody "$@"; }; export PGHOST=$LOCAL/run PGDATA=$ROOT/db PGDATABASE=postgres
+        start() { as pg_ctl start -t 300 -l $PGHOST/log -o "-k $PGHOST -c listen_addresses=" || { cat $PGHOST/log; false; }; }
+        trap 'as pg_ctl stop -m immediate || true' EXIT; as initdb --data-checksums --no-sync --wal-segsize 1; start; as pgbench -i -I dtgp
+        as pgbench -c 2 -T 600 & count() { as psql -Atc 'select count(*) from pgbench_history'; }
+        soon eval '(($(count) > 50))'; as psql -c checkpoint; before=$(count); $DFS snapshot create $PREFIX/db running; after=$(count)
+        as psql -c 'drop table pgbench_accounts' -c checkpoint; as pg_ctl stop -t 300 -m fast; wait
+        $DFS snapshot restore $PREFIX/db running --yes; soon rm db/postmaster.pid; start; ((before <= $(count) && $(count) <= after + 2))
+        is t as psql -Atc 'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)'
+        as pg_ctl stop -t 300; as pg_checksums --check"#;
+    Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(script);
+}
+
+#[test]
+#[ignore = "needs Samba and root; .ci/nightly runs it"]
+fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
+    let manual = include_str!("../../../docs/MOUNT.md");
+    let share = manual[manual.find("[dfs]").unwrap()..].split("```").next().unwrap().replace("/mnt/dfs", "$ROOT");
+    let script = r#"mkdir -p home/alice; echo old > home/alice/thesis; $DFS snapshot schedule $PREFIX/home --daily 7
+        has_one() { [[ $(ls home/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one; echo new > home/alice/thesis
+        token=@GMT-$(ls home/.snapshots | tr -- -_ .-); smb() { smbclient -s $LOCAL/smb.conf -N -p $PORT //127.0.0.1/dfs -c "$1"; }
+        setsid smbd -F --no-process-group -s $LOCAL/smb.conf -p $PORT </dev/null >/dev/null & trap "kill -- -$!" EXIT; soon smb ls
+        [[ $(smb 'allinfo home\alice\thesis') == *$token* ]]; smb "get $token\\home\\alice\\thesis $LOCAL/got"; is old cat $LOCAL/got"#;
+    let directories =
+        ["private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"];
+    let global = String::from_iter(directories.map(|setting| format!("{setting} = $LOCAL/samba\n")));
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(&format!(
+        "PORT={port}; mkdir $LOCAL/samba; cat > $LOCAL/smb.conf <<END\n[global]\n{global}log file = $LOCAL/samba/log\nmap to guest = bad user\n\
+         guest account = root\ninterfaces = 127.0.0.1\nbind interfaces only = yes\n{share}guest ok = yes\nEND\n{script}"
+    ));
+}
+
+#[test]
+fn a_restore_makes_room_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
+    needs!();
+    let script = r#"mkdir -p t/q; $DFS quota $PREFIX/t/q --bytes 100KiB; for name in {10..29}; do head -c 4500 /dev/urandom > t/q/a$name; done; cp -r t/q $LOCAL/q
+        long=t/$(for n in {1..509}; do printf d/; done)f; $DFS put - $PREFIX/$long <<<deep; echo a > t/a; echo z > t/z; $DFS snapshot create $PREFIX/t s
+        mkdir t/q/old; mv t/q/a* t/q/old; rm t/a t/z; mkdir t/a; $DFS quota $PREFIX/t/a --files 1; $DFS put - $PREFIX/$long --overwrite <<<other
+        fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
+        fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced --exclude d; is z cat $LOCAL/synced/z
+        $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; fails 'snapshot list' $DFS du $PREFIX/t/.snapshots/s"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

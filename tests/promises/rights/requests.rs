@@ -8,6 +8,7 @@ mod gateway;
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::peer::{TestPeer, deadline, destination};
 use crate::permissions::all_calls;
+use dfs_core::id::Revision;
 use dfs_core::id::{
     ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, OperationId, RequestId, Role, SessionId, UploadNonce,
 };
@@ -188,7 +189,7 @@ impl Fixture {
 }
 
 /// Returns the requests of one user, in an order in which the writer can do them all.
-fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
+fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Case> {
     let (file, blob, attributes) = (&it.file, it.file.blob.unwrap(), FileAttributes::from(FileTime(1)));
     let (chunk_size, principal) = (ChunkSize::default(), Principal::User(user.to_owned()));
     let mut cases = Vec::new();
@@ -309,6 +310,8 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Id, WriteChunk { placement, index: ChunkIndex(0), length: 1 << 20, patience_ms: 1000 }),
         case(By::Id, ReadChunk { chunk, epoch, offset: 0, length: 1, token }),
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
+        case(By::Id, OpenInSnapshot { start: past, name: Some(name("secret-file")) }),
+        case(By::Id, ListInSnapshot { directory: past, after: None, limit: 9 }),
         case(By::Nothing, WhoLeads {}),
         case(By::Nothing, DescribeNode {}),
         case(By::Nothing, ShowSettings {}),
@@ -415,6 +418,8 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
     let storage_nodes = ["storage-1", "storage-2"].map(|node| destination(&cluster, node));
     let it = Fixture::new(&cluster, &admin, &users[3].1).await;
     cluster.run(&["snapshot", "create", SECRET, "s"]).succeeds();
+    let found = admin.call(&metadata, &OpenEntry { target: name("secret/.snapshots/s").into() }).await.unwrap();
+    let past = found.entry.unwrap().in_snapshot().unwrap();
 
     let mut wrong = Vec::new();
     for (user, peer) in &users {
@@ -435,7 +440,7 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
                 timeout(TIMEOUT, refused).await.expect("the storage node refuses the user");
             }
         }
-        let cases = cases(&it, user, session);
+        let cases = cases(&it, user, session, past);
         let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];
         let rows = || tables.iter().flat_map(|table| table.rows.iter().map(|row| (table.service, row)));
         let mut judge = |row: &RequestRow, by, answer: Answer| {

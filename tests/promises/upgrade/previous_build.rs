@@ -5,13 +5,18 @@ use crate::s3::{Request, key_in};
 use dfs_core::format::FormatLevel;
 use serde_json::Value;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
 const NODES: [&str; 6] = ["metadata-1", "metadata-2", "metadata-3", "storage-1", "storage-2", "storage-3"];
 /// Only the second bucket keeps versions.
 const BUCKETS: [&str; 2] = ["plain", "versioned"];
+
+/// A hard link that the previous build makes.
+const LINK: &str = "plain/link";
 
 /// One way to the files, of one build.
 #[derive(Debug)]
@@ -132,6 +137,36 @@ impl MixedCluster {
         }
     }
 
+    /// Gives the buckets snapshots while the doors of the previous build change them, and restores them.
+    fn use_snapshots(&self, round: usize) {
+        let names = Vec::from_iter((0..2).flat_map(|round| self.files(round)));
+        // The first door is the mount of the previous build, if this machine can mount.
+        let (old, new) = (&self.doors[0], &self.doors[self.doors.len() / 2]);
+        let is_over = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    self.write(old, "plain/busy", b"written");
+                }
+            });
+            let taken = BUCKETS.map(|bucket| self.cluster.run(&["snapshot", "create", bucket, "upgraded"]));
+            is_over.store(true, Ordering::Relaxed);
+            taken.into_iter().for_each(|result| drop(result.succeeds()));
+        });
+        self.work(round);
+        for (place, (name, content)) in names.iter().enumerate() {
+            self.write(&self.doors[place % (self.doors.len() / 2)], name, b"overwritten");
+            assert!(self.read(new, &name.replace('/', "/.snapshots/upgraded/")) == *content, "{name}");
+        }
+        BUCKETS
+            .iter()
+            .for_each(|bucket| drop(self.run(this_build(), &format!("snapshot restore {bucket} upgraded --yes"))));
+        if let Door::Mount(root) = old {
+            let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
+            assert_eq!(first, link);
+        }
+    }
+
     /// Waits until the nodes have compared their states, and checks that none has found a difference.
     fn assert_states_agree(&self) {
         // The leader asks for the digests once in ten seconds, and 0.1.0 has one only after each 64 entries.
@@ -170,6 +205,9 @@ fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_final
             scope.spawn(|| mixed.restart(program, node));
             mixed.work(round);
         });
+        if let (0, Door::Mount(root)) = (round, &mixed.doors[0]) {
+            fs::hard_link(root.join("plain/0-0"), root.join(LINK)).unwrap();
+        }
         if *node == "metadata-2" {
             mixed.assert_states_agree();
         }
@@ -181,6 +219,7 @@ fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_final
     // The doors of the previous build keep working.
     let rounds = steps.len() + 4;
     (steps.len()..rounds).for_each(|round| mixed.work(round));
+    mixed.use_snapshots(rounds);
     mixed.assert_states_agree();
     assert!(
         (0..rounds).flat_map(|round| mixed.files(round)).all(|(name, content)| mixed.cluster.get(&name) == content)

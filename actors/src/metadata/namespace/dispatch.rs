@@ -55,7 +55,7 @@ impl NamespaceServer {
             LocateUpload => self.locate_upload(request, client),
             AbortUpload => raft.write_for(client, request),
             LocateGroups => self.locate(request, client),
-            OpenEntry => self.open(request, client),
+            OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),
             StatFile => self.look_up(client, move |access| access.stat(&request.target)),
             FindEntry => self.look_up(client, move |access| access.find_entry(&request.target)),
             ListFiles => self.read(client, move |access| access.list(&request)),
@@ -85,6 +85,8 @@ impl NamespaceServer {
             ListRoots => self.read(client, move |access| access.list_roots(&request)),
             ListSnapshots => self.read(client, move |access| access.list_snapshots(&request)),
             DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
+            OpenInSnapshot => self.open(client, move |access| access.open_in_snapshot(&request)),
+            ListInSnapshot => self.read(client, move |access| access.list_in_snapshot(&request)),
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
             RenewSession => self.renew(request, client),

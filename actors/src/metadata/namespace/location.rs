@@ -3,9 +3,11 @@
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::NodeId;
+use dfs_core::meta::Access;
 use dfs_core::meta::Caller;
+use dfs_core::meta::MetadataError;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{FoundEntry, GroupLocations, GroupPage, LocateGroups, OpenEntry, OpenedEntry};
+use dfs_core::wire::metadata::{FoundEntry, GroupLocations, GroupPage, LocateGroups, OpenedEntry};
 use std::collections::BTreeSet;
 
 impl NamespaceServer {
@@ -16,9 +18,12 @@ impl NamespaceServer {
     }
 
     /// Looks up a file or directory, and also locates the chunks of a file if they are a single group.
-    pub(super) async fn open(&self, request: OpenEntry, client: &Caller) -> Result<OpenedEntry, Refusal> {
-        let (FoundEntry { entry, rights, is_sealed }, groups) =
-            self.look_up(client, move |access| access.open_entry(&request.target)).await?;
+    pub(super) async fn open(
+        &self,
+        client: &Caller,
+        find: impl Fn(&Access<'_>) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> + Send + 'static,
+    ) -> Result<OpenedEntry, Refusal> {
+        let (FoundEntry { entry, rights, is_sealed }, groups) = self.look_up(client, find).await?;
         Ok(OpenedEntry { entry, rights, is_sealed, locations: self.with_tokens(groups, client)? })
     }
 

@@ -202,6 +202,7 @@ impl NamespaceServer {
                 .cloned()
                 .collect(),
             restorable_bytes: totals.removed_bytes,
+            snapshot_bytes: totals.snapshot_bytes,
             delete_grace_ms: settings.delete_grace_ms,
             pending_deletion_bytes: totals.freed_bytes,
             freeing_waits: self.freed.wait(registered.iter().map(|node| node.node)).filter(|_| totals.freed_bytes > 0),

@@ -45,7 +45,13 @@ impl NamespaceServer {
         let blocking = blocking_disks(&records, &status, quorum);
         let full = blocking.iter().filter(|load| load.is_full()).count();
         let [full, nodes] = [full, records.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-        if full > 0 { Refusal::DisksFull { full, nodes } } else { refusal }
+        if full == 0 {
+            return refusal;
+        }
+        match self.raft.read_local(|view| meta::counters(view)).await.map(|counters| *counters.snapshot_bytes) {
+            Ok(bytes @ 1..) => Refusal::DisksFullWithSnapshots { full, nodes, bytes },
+            _ => Refusal::DisksFull { full, nodes },
+        }
     }
 
     /// Calls `visit` with each quota of the cluster. Only the leader can do so.

@@ -97,9 +97,8 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
 fn text(report: &SpaceReport) -> String {
     let for_files = format!("for files ({})", count(report.replication.into(), "copy", "copies"));
     let table = table([(for_files.as_str(), &report.usable), ("on disks", &report.disks)]);
-    let (bytes, deleted) = (ByteCount(report.file_bytes), ByteCount(report.restorable_bytes));
     let keepers = report.keepers.as_ref().map(|sums| format!("\n{}", keepers::table(sums))).unwrap_or_default();
-    format!("{table}\n{} ({bytes}); {deleted} can be undeleted\n{keepers}", count(report.files, "file", "files"))
+    format!("{table}\n{}\n{keepers}", report.contents())
 }
 
 #[cfg(test)]
@@ -117,6 +116,7 @@ mod tests {
             files: 1,
             file_bytes: 2048,
             restorable_bytes: 0,
+            snapshot_bytes: 4096,
             keepers: None,
         };
         assert_eq!(
@@ -126,7 +126,7 @@ mod tests {
                 "for files (3 copies)  4 GiB  1 GiB  3 GiB  25 %",
                 "on disks                0 B    0 B    0 B     -",
                 "",
-                "1 file (2 KiB); 0 B can be undeleted",
+                "1 file (2 KiB); 0 B can be undeleted; snapshots keep 4 KiB",
             ]
         );
     }

@@ -184,11 +184,11 @@ impl CommonArgs {
         let selections = if existing.is_empty() { selections } else { &existing[..] };
         let entries = async |selection: &Selection, after: Option<&NameBytes>, limit| {
             let (prefix, after) = (selection.text(), after.cloned());
-            let EntryPage { mut entries, more } = match selection {
+            let EntryPage { mut entries, more, .. } = match selection {
                 Selection::File(name) => {
                     let file =
                         client.tree().find(name.clone()).await?.filter(|entry| matches!(entry, ListEntry::File(_)));
-                    EntryPage { entries: Vec::from_iter(file), more: false }
+                    EntryPage { entries: Vec::from_iter(file), ..EntryPage::default() }
                 }
                 _ if self.recursive => client.tree().list_page(&ListFiles { prefix, after, limit }).await?,
                 _ => client.tree().list_level_page(&ListLevel { start: InodeId::ROOT, prefix, after, limit }).await?,

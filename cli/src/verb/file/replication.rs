@@ -9,7 +9,7 @@ use crate::view::table::{count, counted};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{AppliedReplication, Client, ClientError, FileName, KeptCopies};
+use dfs_client::{AppliedReplication, Client, ClientError, FileName};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::wire::metadata::KeeperKind;
 use std::cell::Cell;
@@ -25,7 +25,7 @@ Examples:
 
 For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number, and copies get at least this number. Files that are moved keep theirs.
 
-Older versions, parts of multipart uploads and the trash follow, also for a single name. A locked version never gets fewer copies; the command then changes all others, and fails.";
+Older versions, parts of multipart uploads and the trash follow, also for a single name. Files in snapshots follow if an administrator runs the command. A locked version never gets fewer copies; the command then changes all others, and fails.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -115,14 +115,7 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
     }
     let mut failure = None;
     for (&(kind, reason), &number) in &applied.unchanged {
-        let (why, hint) = match reason {
-            KeptCopies::Locked => {
-                ("a locked version never gets fewer copies", "run this again when the locks have ended")
-            }
-            KeptCopies::LevelTooLow => ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`"),
-            KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
-            KeptCopies::InUse => ("they are in use", "run this again when the uploads have finished"),
-        };
+        let (why, hint) = reason.words();
         let message = format!("not applied to {}: {why}", counted(kind, number));
         let is_lasting = match kind {
             KeeperKind::File | KeeperKind::OlderVersion => true,

@@ -237,13 +237,14 @@ impl RestoreArgs {
             names.update(|names| names + 1);
             names.get().is_multiple_of(NAMES_PER_NOTE).then(|| note(format_args!("{} names are done", names.get())));
         };
-        let Rollback { files, removed } = snapshots.roll_back(&request, &progress).await?;
+        let done @ Rollback { files, removed, .. } = snapshots.roll_back(&request, &progress).await?;
+        done.failed.iter().for_each(|(name, error)| note(format_args!("not restored: {name}: {error}")));
         note(format_args!(
             "restored {}, and moved {} to the trash",
             count(files, "file", "files"),
             count(removed, "name", "names")
         ));
-        Ok(())
+        done.check()
     }
 }
 

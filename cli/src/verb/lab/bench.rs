@@ -22,6 +22,7 @@ Examples:
   dfs-cli bench
   dfs-cli bench upload --size 256MiB --parallel 4 --duration 30s
   dfs-cli bench small metadata --files 1000000
+  dfs-cli bench snapshots --files 1000000
   dfs-cli bench --floor                     # also compare with the parts of an operation alone
   dfs-cli bench s3                          # through the gateway of a local cluster
   dfs-cli bench --json > before.json
@@ -34,7 +35,7 @@ The space of deleted files is freed only after delete_grace_ms. On small disks, 
 pub struct BenchArgs {
     #[command(subcommand)]
     verb: Option<BenchVerb>,
-    /// What to measure: large uploads or downloads, small files (4 KiB), or metadata operations [default: all]
+    /// What to measure: large uploads or downloads, small files (4 KiB), metadata operations, or snapshots [default: all but snapshots]
     #[arg(value_parser = kinds())]
     kinds: Vec<Kind>,
     /// Number of rounds, after one that does not count
@@ -112,7 +113,7 @@ struct S3BenchArgs {
 }
 
 fn kinds() -> impl TypedValueParser<Value = Kind> {
-    const NAMES: [&str; Kind::ALL.len()] = ["upload", "download", "small", "metadata"];
+    const NAMES: [&str; Kind::ALL.len()] = ["upload", "download", "small", "metadata", "snapshots"];
     PossibleValuesParser::new(NAMES)
         .try_map(|given| NAMES.iter().position(|name| *name == given).map(|at| Kind::ALL[at]).ok_or("no such kind"))
 }

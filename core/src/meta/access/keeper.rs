@@ -70,6 +70,9 @@ impl Access<'_> {
     }
 
     pub(in crate::meta) fn may_set_keeper_copies(&self, request: &SetKeeperCopies) -> Result<Permit, MetadataError> {
+        if let KeeperId::Snapshot(..) = request.keeper {
+            self.require_admin()?;
+        }
         self.require_keeper(request.keeper, Right::Manage).map(|_| Permit::ALL)
     }
 

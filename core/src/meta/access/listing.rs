@@ -22,7 +22,7 @@ impl Access<'_> {
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
         if let Some(path) = self.snapshot_path(request.start, &request.prefix, true)? {
-            return self.list_level_in_snapshots(&path, request);
+            return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
         let path = directory_of(&request.prefix);
         if self.rights_at(request.start, path)?.has(Right::List) {
@@ -31,7 +31,7 @@ impl Access<'_> {
         let (found, ways) = (self.descend(request.start, path)?, self.ways()?);
         let inner = found.directory.map(|directory| ways.through(directory)).filter(|inner| !inner.is_empty());
         let inner = inner.ok_or_else(|| self.deny(request.start, path, Right::List))?;
-        let (mut page, mut room) = (EntryPage { entries: Vec::new(), more: false }, PageBudget::new(request.limit));
+        let (mut page, mut room) = (EntryPage::default(), PageBudget::new(request.limit));
         for (component, id) in inner {
             let name = NameBytes::concat(&[path, &component]);
             if !name.starts_with(&request.prefix) || request.after.as_ref().is_some_and(|after| name <= *after) {
@@ -65,7 +65,7 @@ impl Access<'_> {
                 return Ok(EntryPage { more: page.more || prefixes.len() > 0, ..page });
             }
         }
-        Ok(EntryPage { entries: Vec::new(), more: false })
+        Ok(EntryPage::default())
     }
 
     /// Returns one page of what can be restored at the cluster time `now`.

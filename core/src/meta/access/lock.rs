@@ -103,7 +103,11 @@ impl Access<'_> {
         }
         let mut unchanged = Vec::new();
         for known in revisions {
-            let target = FileTarget::Inode(known.inode);
+            let target = if known.inode.is_in_snapshots() {
+                FileTarget::Revision(*known)
+            } else {
+                FileTarget::Inode(known.inode)
+            };
             let is_current = self.permit(&target)?.rights.has(Right::Read)
                 && matches!(attribute::find_entry(self.view, &target)?, Some(ListEntry::File(file)) if file.revision() == *known);
             unchanged.extend(is_current.then_some(known.inode));

@@ -24,6 +24,9 @@ use crate::wire::metadata::{
 };
 use std::collections::BTreeMap;
 
+/// The reply about what does not exist, or about an id that the caller may not see.
+pub(super) const NOT_FOUND: FoundEntry = FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false };
+
 impl Access<'_> {
     /// Returns the file or directory that a request names, if there is one, and the rights of the caller there.
     ///
@@ -34,7 +37,7 @@ impl Access<'_> {
             return Ok(found);
         }
         let Some(permit) = self.look_at(target)? else {
-            return Ok(FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false });
+            return Ok(NOT_FOUND);
         };
         let mut entry = attribute::find_entry(self.view, target)?;
         entry.iter_mut().for_each(|entry| permit.conceal(entry));
@@ -82,7 +85,10 @@ impl Access<'_> {
     /// # Errors
     /// Those of [`Access::find_entry`].
     pub fn open_entry(&self, target: &FileTarget) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
-        let found = self.find_entry(target)?;
+        self.with_locations(self.find_entry(target)?)
+    }
+
+    pub(super) fn with_locations(&self, found: FoundEntry) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
         let groups = match &found.entry {
             Some(ListEntry::File(info)) if found.rights.has(Right::Read) => self.locate_single_group(info)?,
             _ => Vec::new(),

@@ -9,7 +9,7 @@ use crate::meta::inode::inodes;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::recount;
 use crate::meta::tree::usage::{self, WriteLimits};
-use crate::model::{FileTarget, Right};
+use crate::model::{FileTarget, Right, SnapshotRefusal};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -22,6 +22,11 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the target, or it does not exist.
     pub fn show_usage(&self, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
+        if let FileTarget::Path(path) = &request.target
+            && self.snapshot_path(path.start, path.name.as_bytes(), false)?.is_some()
+        {
+            return Err(SnapshotRefusal::NoUsage.into());
+        }
         self.require(&request.target, Right::List)?;
         let mut shown = usage::show_usage(self.view, request)?;
         shown.quotas.iter_mut().try_for_each(|quota| self.conceal_name(quota.inode, &mut quota.directory))?;

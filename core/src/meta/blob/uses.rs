@@ -61,8 +61,11 @@ pub fn add(
     for number in blobs {
         let mut record = BLOBS.referred(&tx.state, number)?;
         if *tx.counters.snapshot_roots > 0 && BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
-            let length = record.length().unwrap_or(0).cast_signed();
-            keeping_roots(&tx.state, number)?.into_iter().try_for_each(|root| count_past_bytes(tx, root, -length))?;
+            let (length, roots) = (record.length().unwrap_or(0), keeping_roots(&tx.state, number)?);
+            if !roots.is_empty() {
+                *tx.counters.snapshot_bytes -= length;
+            }
+            roots.into_iter().try_for_each(|root| count_past_bytes(tx, root, -length.cast_signed()))?;
         }
         let BlobState::Stored { first_user, .. } = &mut record.state else {
             return Err(BLOBS.damaged(number).into());
@@ -95,6 +98,8 @@ pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> 
         let roots = if *tx.counters.snapshot_roots > 0 { keeping_roots(&tx.state, number)? } else { Vec::new() };
         if roots.is_empty() {
             freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length })?;
+        } else {
+            *tx.counters.snapshot_bytes += length;
         }
         roots.into_iter().try_for_each(|root| count_past_bytes(tx, root, length.cast_signed()))?;
     }
@@ -116,6 +121,7 @@ pub fn remove_past(
         count_past_bytes(tx, root, -bytes.cast_signed())?;
     }
     if roots.is_empty() {
+        *tx.counters.snapshot_bytes -= bytes;
         freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes })
     } else {
         Ok(())

@@ -73,6 +73,7 @@ pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
                 attributes,
                 changed,
                 extended,
+                snapshot: None.into(),
             })
         }
     }

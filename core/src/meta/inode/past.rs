@@ -26,9 +26,6 @@ const _: () = {
     assert!(extents == EXTENTS.number() && shares == SHARES.number());
 };
 
-/// A number after that of every snapshot.
-pub const NOW: CommitNumber = CommitNumber(u64::MAX);
-
 /// Writes the extents and the shares of one version. Nothing else may write them.
 pub struct VersionWriter {
     version: VersionId,
@@ -51,7 +48,8 @@ impl VersionWriter {
             roots.sort();
             roots.dedup();
             for root in roots {
-                let home = home_of_extents(&tx.state, (root, &ROOTS.referred(&tx.state, root)?), version, NOW)?;
+                let home =
+                    home_of_extents(&tx.state, (root, &ROOTS.referred(&tx.state, root)?), version, CommitNumber::NOW)?;
                 homes.extend(home.map(|number| Snapshot { root, number }));
             }
         }
@@ -155,7 +153,7 @@ fn save<V: Record>(
     new: Option<&V>,
 ) -> Result<(), StateError> {
     let [old, new] = [old, new].map(|record| record.map(|record| record.to_bytes(tx.state.level)));
-    match &rows(key, home.root, home.number..=NOW).rows(&tx.state, 2)?[..] {
+    match &rows(key, home.root, home.number..=CommitNumber::NOW).rows(&tx.state, 2)?[..] {
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
         [((.., number), last)] if last.value == new => {
             remove_row(tx, key, Snapshot { number: *number, ..home }, last)?;
@@ -163,6 +161,20 @@ fn save<V: Record>(
         _ => {}
     }
     Ok(())
+}
+
+/// Replaces the past row of an inode that a snapshot reads, by one with the same version. Returns false if it reads the live inode.
+pub fn rewrite_inode(
+    tx: &mut Transaction<'_>,
+    Snapshot { root, number }: Snapshot,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<bool, StateError> {
+    let Some((key, _)) = rows(&PastKey::Inode(id), root, number..=CommitNumber::NOW).rows(&tx.state, 1)?.pop() else {
+        return Ok(false);
+    };
+    tx.put(PAST, key, &PastRow { value: Some(record.to_bytes(tx.state.level)), owner: id });
+    Ok(true)
 }
 
 /// Adds a past row. A version or another row of the same root must still keep its blob.

@@ -7,9 +7,10 @@ use super::past_view::{PastView, Snapshot};
 use super::requester::Requester;
 use super::{description, inodes, past};
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
+use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::record::{InodeRecord, PastKey, VersionLayout};
-use crate::meta::state::{INODES, ROOTS, SHARES, SNAPSHOTS};
+use crate::meta::state::{ENTRIES, INODES, LINKS, ROOTS, SHARES, SNAPSHOTS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use crate::name::{FileName, NameBytes};
@@ -59,7 +60,21 @@ impl PastFile {
 
     /// Returns the rights of `requester`, which never allow a change.
     pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
-        Ok(requester.at_first_name(&self.view(view), self.inode, &self.record)? & (Right::List | Right::Read))
+        let past = self.view(view);
+        let mut rights = requester.at_first_name(&past, self.inode, &self.record)?;
+        // A grant can be younger than a hard link. Only the names that the file still has can be found.
+        if self.record.links() > 1 && !rights.has(Right::Read) {
+            let key = |directory| (self.inode, InodeId(directory), NameBytes::default());
+            let others = LINKS.range(key(0)..key(u64::MAX)).keys(view, JUDGED_LINKS_MAX)?;
+            let first = INODES.get(view, self.inode)?.and_then(|live| live.first_link().cloned());
+            let others = others.into_iter().map(|(_, directory, component)| (directory, component));
+            for name in others.chain(first.map(|link| (link.directory, link.component))) {
+                if ENTRIES.get(&past, name.clone())?.is_some_and(|target| target.inode() == self.inode) {
+                    rights = rights | requester.in_directory(&past, name.0)? & Right::Read.into();
+                }
+            }
+        }
+        Ok(rights & (Right::List | Right::Read))
     }
 
     /// Returns true if the file has bytes of a blob.
@@ -85,6 +100,11 @@ impl PastFile {
             .into())
     }
 
+    /// Returns the whole name that it would have in the tree if it were restored.
+    pub fn former_name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
+        description::name_of(&self.view(view), self.inode, &self.record)
+    }
+
     /// Returns the whole name under which it can be read, or its number if that would be too long.
     pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
         let (root, snapshot) =
@@ -95,12 +115,15 @@ impl PastFile {
             .unwrap_or_else(|_| FileName::of_nameless(self.inode)))
     }
 
-    /// Describes it for a client.
+    /// Describes it for a client. The root of a snapshot is its own parent.
     pub fn entry(self, name: FileName) -> ListEntry {
         let mut entry = description::entry(self.inode.in_snapshots(), name, self.record);
         match &mut entry {
             ListEntry::File(file) => file.commit = self.snapshot.number,
-            ListEntry::Directory(directory) => directory.parent = directory.parent.in_snapshots(),
+            ListEntry::Directory(directory) => {
+                let parent = if self.inode == self.snapshot.root { self.inode } else { directory.parent };
+                (directory.parent, *directory.snapshot) = (parent.in_snapshots(), Some(self.snapshot.number));
+            }
         }
         entry
     }
@@ -120,7 +143,7 @@ fn changes_of(
 ) -> Result<(), StateError> {
     for root in past::former_roots(view, inode)? {
         for (.., number) in
-            past::rows(&PastKey::Inode(inode), root, CommitNumber(0)..=past::NOW).keys(view, usize::MAX)?
+            past::rows(&PastKey::Inode(inode), root, CommitNumber(0)..=CommitNumber::NOW).keys(view, usize::MAX)?
         {
             found.extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
         }

@@ -7,21 +7,24 @@ use super::{inodes, past};
 use crate::format::FormatLevel;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
-use crate::meta::record::{InodeRecord, PastKey};
+use crate::meta::record::{EntryTarget, InodeRecord, PastKey};
 use crate::meta::state::{GRANTS, INODES, PAST};
 use crate::meta::table::{Key, Pairs, Record, StateError, StateReader};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// Follows a key in a bound that lies after all past rows of that key.
 const AFTER_ALL_ROWS: [u8; 10] = [u8::MAX; 10];
 
+/// Stands for the inode of a name that a snapshot lacks. See [`PastView::for_listing`].
+pub const ABSENT: InodeId = InodeId(0);
+
 /// Identifies a snapshot, and says of which root it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Snapshot {
     pub root: InodeId,
-    /// With [`past::NOW`], this is the root as it is now.
+    /// With [`CommitNumber::NOW`], this is the root as it is now.
     pub number: CommitNumber,
 }
 
@@ -31,27 +34,61 @@ pub struct PastView<'v> {
     snapshot: Snapshot,
     /// For the directories that were looked up, whether they are at or below the root now.
     inside: RefCell<BTreeMap<InodeId, bool>>,
+    /// The root and the directories above it. Empty until they are needed.
+    way: RefCell<BTreeSet<InodeId>>,
+    /// True if scans return the names that the snapshot lacks, with the target [`ABSENT`].
+    shows_absent: bool,
 }
 
 impl<'v> PastView<'v> {
     pub fn new(live: &'v dyn StateReader, snapshot: Snapshot) -> PastView<'v> {
-        PastView { live, snapshot, inside: RefCell::default() }
+        PastView {
+            live,
+            snapshot,
+            inside: RefCell::new([(snapshot.root, true)].into()),
+            way: RefCell::default(),
+            shows_absent: false,
+        }
+    }
+
+    /// Returns a view for a listing. A directory can have any number of names that only other snapshots or the tree have. Scans
+    /// return those too, so that the listing can count them, and end its page there.
+    pub fn for_listing(live: &'v dyn StateReader, snapshot: Snapshot) -> PastView<'v> {
+        PastView { shows_absent: true, ..PastView::new(live, snapshot) }
     }
 
     /// Returns the value that a past row gives to a key, if there is such a row.
     fn saved(&self, key: &PastKey) -> Result<Option<Option<Vec<u8>>>, StateError> {
         let Snapshot { root, number } = self.snapshot;
-        Ok(past::rows(key, root, number..=past::NOW).rows(self.live, 1)?.pop().map(|(_, row)| row.value))
+        Ok(past::rows(key, root, number..=CommitNumber::NOW).rows(self.live, 1)?.pop().map(|(_, row)| row.value))
     }
 
     /// A directory that has left the root through the trash may have been filled elsewhere. No past row records that.
     fn is_inside(&self, directory: InodeId) -> Result<bool, StateError> {
-        if let Some(known) = self.inside.borrow().get(&directory) {
-            return Ok(*known);
-        }
-        let is_inside = leads_to(self.live, directory, self.snapshot.root)?;
-        self.inside.borrow_mut().insert(directory, is_inside);
+        let (mut known, mut passed, mut next) = (self.inside.borrow_mut(), Vec::new(), Some(directory));
+        let is_inside = loop {
+            let Some(directory) = next else { break false };
+            if let Some(is_inside) = known.get(&directory) {
+                break *is_inside;
+            } else if passed.len() > DEPTH_MAX {
+                return Err(INODES.damaged(directory).into());
+            }
+            passed.push(directory);
+            next = parent(self.live, directory)?;
+        };
+        known.extend(passed.into_iter().map(|directory| (directory, is_inside)));
         Ok(is_inside)
+    }
+
+    /// Returns true for the root, and for the directories that are above it now.
+    pub fn leads_to_root(&self, directory: InodeId) -> Result<bool, StateError> {
+        let mut way = self.way.borrow_mut();
+        let mut next = way.is_empty().then_some(self.snapshot.root);
+        // The set ends the loop if directories contain each other.
+        while let Some(above) = next.filter(|above| way.insert(*above)) {
+            next = parent(self.live, above)?;
+        }
+        Ok(way.contains(&directory))
     }
 
     fn inode(&self, id: InodeId) -> Result<Option<Vec<u8>>, StateError> {
@@ -72,13 +109,13 @@ impl<'v> PastView<'v> {
             Some(link) if saved.is_none() => self.is_inside(link.directory)?,
             _ => false,
         };
-        let is_shown = is_unchanged || record.directory().is_some() && leads_to(self.live, root, id)?;
+        let is_shown = is_unchanged || record.directory().is_some() && self.leads_to_root(id)?;
         Ok(is_shown.then_some(value))
     }
 
     /// The present grants count on the root and above it, and on the directories that were marked then and are in the tree now.
     fn has_grants(&self, directory: InodeId) -> Result<bool, StateError> {
-        Ok(leads_to(self.live, self.snapshot.root, directory)?
+        Ok(self.leads_to_root(directory)?
             || INODES.get(self, directory)?.is_some_and(|then| then.is_marked())
                 && INODES.get(self.live, directory)?.is_some_and(|now| now.links() > 0))
     }
@@ -145,24 +182,15 @@ impl StateReader for PastView<'_> {
                 )?);
             }
             let Some(key) = saved.filter(|_| found.len() < limit) else { break };
-            found.extend(self.get(&key)?.map(|value| (key.clone(), value)));
+            let is_shown = self.shows_absent && key.first() == Some(&PastKey::TABLES[0]);
+            let absent = || is_shown.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
+            found.extend(self.get(&key)?.or_else(absent).map(|value| (key.clone(), value)));
             start = Bound::Excluded(key);
         }
         Ok(found)
     }
 }
 
-/// Returns true if `above` is `directory`, or a directory above it.
-fn leads_to(view: &dyn StateReader, mut directory: InodeId, above: InodeId) -> Result<bool, StateError> {
-    // There are more levels only if directories contain each other.
-    for _ in 0..=DEPTH_MAX {
-        if directory == above {
-            return Ok(true);
-        }
-        let Some(link) = inodes::get(view, directory)?.and_then(|record| record.first_link().cloned()) else {
-            return Ok(false);
-        };
-        directory = link.directory;
-    }
-    Err(INODES.damaged(directory).into())
+fn parent(view: &dyn StateReader, directory: InodeId) -> Result<Option<InodeId>, StateError> {
+    Ok(inodes::get(view, directory)?.and_then(|record| Some(record.first_link()?.directory)))
 }

@@ -3,8 +3,9 @@
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
+use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{inodes, need, retention};
+use crate::meta::inode::{inodes, need, past, retention};
 use crate::meta::record::{InodeBody, InodeRecord, OldVersion};
 use crate::meta::state::{BLOBS, OLD_VERSIONS, Transaction};
 use crate::meta::table::MetadataError;
@@ -22,10 +23,15 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetKeeperCopies) -> Result<Change
         return Err(Refusal::Unavailable.into());
     }
     let (name, before) = (keeper.name(&tx.state)?, keeper.record.copies());
-    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &name.clone().into())?)?;
+    let past = if let KeeperRecord::Past(file) = &keeper.record { Some(file) } else { None };
+    let former = past.map_or(Ok(name.clone()), |file| file.former_name(&tx.state))?;
+    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &former.into())?)?;
     let copies = replication::allowed(&tx.state, request.copies, inherited)?;
     let (redundancy, version) = (Redundancy::Copies(copies), keeper.record.version().ok_or(Refusal::NotFound)?.clone());
-    let blobs = replication::blobs_of(&tx.state, &version)?;
+    let blobs = match past {
+        Some(file) => replication::blobs_of(&file.view(&tx.state), &version)?,
+        None => replication::blobs_of(&tx.state, &version)?,
+    };
     let inode = match keeper.record {
         KeeperRecord::Current(inode, file) => {
             if copies < before {
@@ -38,7 +44,11 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetKeeperCopies) -> Result<Change
             tx.put(OLD_VERSIONS, (inode, version.created), &OldVersion { redundancy, ..old });
             inode
         }
-        KeeperRecord::Upload(..) | KeeperRecord::Past(_) => return Err(Refusal::NotFound.into()),
+        KeeperRecord::Past(PastFile { snapshot, inode, record }) => {
+            let changed = InodeRecord { body: InodeBody::File(version, redundancy), ..record };
+            past::rewrite_inode(tx, snapshot, inode, &changed)?.then_some(inode).ok_or(Refusal::NotFound)?
+        }
+        KeeperRecord::Upload(..) => return Err(Refusal::NotFound.into()),
     };
     let mut room = REPLICATED_GROUPS_MAX;
     for blob in blobs {

@@ -6,13 +6,13 @@ use super::blobs;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::cluster::query;
-use crate::meta::inode::description;
 use crate::meta::inode::inodes;
 use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
 use crate::meta::inode::past_file::{self, PastFile};
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::record::InodeRecord;
 use crate::meta::record::PastKey;
 use crate::meta::record::{InodePlace, KeptAs, KeptItem, Retention, TrashItem, TrashKey};
 use crate::meta::state::PAST;
@@ -162,7 +162,10 @@ impl Listing<'_> {
             let file = snapshot.map(|snapshot| PastFile::read(self.view, snapshot, inode)).transpose()?.flatten();
             let live = inodes::get(self.view, inode)?.filter(|live| live.links() > 0);
             let differs = |file: &PastFile| {
-                file.record.version().is_some_and(|then| live.as_ref().and_then(|it| it.version()) != Some(then))
+                let covers = |live: &InodeRecord| {
+                    live.version() == file.record.version() && live.redundancy() >= file.record.redundancy()
+                };
+                file.record.version().is_some() && !live.as_ref().is_some_and(covers)
             };
             if self.add(self.visible(file.filter(differs).map(FoundKeeper::from))?)? {
                 self.position.row = PAST.encode(&row);
@@ -174,7 +177,7 @@ impl Listing<'_> {
     /// Returns true if a keeper has one of the selected names. A file in a snapshot also counts under the name that it had.
     fn is_selected(&self, found: &FoundKeeper, name: &FileName) -> Result<bool, StateError> {
         let KeeperRecord::Past(file) = &found.record else { return Ok(self.names.has(name.as_bytes())) };
-        let former = description::name_of(&file.view(self.view), file.inode, &file.record)?;
+        let former = file.former_name(self.view)?;
         Ok(self.names.has(name.as_bytes()) || self.names.has(former.as_bytes()))
     }
 

@@ -74,6 +74,8 @@ pub struct Counters {
     pub reserved: Vec<ReservedIds>,
     /// Number of directories with snapshots. While there is none, no write has to look for one.
     pub snapshot_roots: Added<2, u64>,
+    /// Total size of the blobs that nothing but snapshots keeps, in bytes, without replication.
+    pub snapshot_bytes: Added<2, u64>,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -132,6 +134,7 @@ impl Default for Counters {
             losses: 0,
             reserved: Vec::new(),
             snapshot_roots: Added::default(),
+            snapshot_bytes: Added::default(),
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
 use crate::model::SnapshotSchedule;
 use crate::name::NameBytes;
-use crate::time::{ClusterTime, WallTime};
+use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 
 /// A directory that has snapshots or a schedule, or is about to get them.
@@ -12,8 +12,12 @@ use serde::{Deserialize, Serialize};
 pub struct RootRecord {
     /// The numbers of its snapshots, the oldest first.
     pub snapshots: Vec<CommitNumber>,
+    /// The user who has made it a root, unless that was an administrator.
+    pub user: Option<String>,
     /// How many of its snapshots were ever deleted.
     pub deletions: u64,
+    /// When it last got or lost a snapshot. Caches of listings depend on that.
+    pub changed: FileTime,
     /// Its schedule.
     pub schedule: SnapshotSchedule,
     /// When the schedule last took a snapshot, by the clock of the leader.

@@ -1,9 +1,11 @@
 //! Takes, finds, holds and deletes snapshots.
 
 use super::{deletion, root};
-use crate::id::InodeId;
+use crate::checksum::Digest;
+use crate::encoding::encode;
+use crate::id::{InodeId, SnapshotId};
 use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
-use crate::meta::cluster::event;
+use crate::meta::cluster::{event, query};
 use crate::meta::inode::{mark, quota, usage};
 use crate::meta::record::{RootRecord, saturated};
 use crate::meta::state::{DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
@@ -12,6 +14,7 @@ use crate::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, SnapshotAction, SnapshotAuthor, SnapshotEvent, SnapshotInfo,
     SnapshotRefusal,
 };
+use crate::time::FileTime;
 
 /// Takes a snapshot for a user or an administrator.
 pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<SnapshotInfo, MetadataError> {
@@ -32,10 +35,15 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<Snap
     {
         return Err(SnapshotRefusal::TooMany.into());
     }
-    let (kept, quota) =
-        (tx.get(PAST_BYTES, root)?.unwrap_or(0), quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)?);
-    if is_user && quota.is_some_and(|quota| kept > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX)) {
-        return Err(SnapshotRefusal::KeepTooMuch.into());
+    if is_user && let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? {
+        let (mut roots, mut kept) = (root::of_caller(tx)?, 0_u64);
+        roots.insert(root);
+        for root in roots {
+            kept = kept.saturating_add(tx.get(PAST_BYTES, root)?.unwrap_or(0));
+        }
+        if kept > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX) {
+            return Err(SnapshotRefusal::KeepTooMuch.into());
+        }
     }
     record_event(tx, root, SnapshotEvent::Created(request.name.clone()))?;
     Ok(take(tx, (root, &mut record), request.name.clone(), author)?)
@@ -51,9 +59,13 @@ pub fn take(
     let (number, usage, time) = (tx.draw_commit(), usage::of_tree(&tx.state, root)?, tx.request.received);
     let (files, bytes) = (saturated(usage.files), saturated(usage.bytes));
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
-    let info = SnapshotInfo { number, root, name, time, author, is_held: false, files, bytes };
+    // `apply` has no randomness. The id of the cluster is random, and a recovery can repeat a number but not its time.
+    let digest = Digest::of(&encode(&(query::cluster(&tx.state)?.map(|(cluster, _)| cluster), number, time)));
+    let id = SnapshotId(digest.0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)));
+    let info = SnapshotInfo { id, number, root, name, time, author, is_held: false, files, bytes };
     tx.put(SNAPSHOTS, number, &info);
     record.snapshots.push(number);
+    touch(tx, record);
     tx.put(ROOTS, root, record);
     Ok(info)
 }
@@ -86,11 +98,16 @@ pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), State
     let mut record = ROOTS.referred(&tx.state, info.root)?;
     record.snapshots.retain(|number| *number != info.number);
     record.deletions += 1;
+    touch(tx, &mut record);
     tx.put(ROOTS, info.root, &record);
     tx.delete(SNAPSHOTS, info.number);
     tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
     tx.put(DELETED_SNAPSHOTS, (info.root, info.number), &());
     Ok(())
+}
+
+fn touch(tx: &Transaction<'_>, record: &mut RootRecord) {
+    record.changed = tx.request.time.max(FileTime(record.changed.0.saturating_add(1)));
 }
 
 /// Returns the snapshot of a directory with this name, if there is one.

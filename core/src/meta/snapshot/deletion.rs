@@ -76,7 +76,7 @@ fn forget_given_up(
         .and_then(|value| InodeRecord::from_bytes(value));
     if let Some(version) = file.as_ref().and_then(InodeRecord::version)
         && PAST_GIVEN_UP.contains(&tx.state, (root.0, version.created))?
-        && past::newest_with(&tx.state, root, version.id(row.owner), past::NOW, |_| true)?.is_none()
+        && past::newest_with(&tx.state, root, version.id(row.owner), CommitNumber::NOW, |_| true)?.is_none()
     {
         tx.delete(PAST_GIVEN_UP, (root.0, version.created));
     }

@@ -13,16 +13,16 @@ use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffCursor, DiffPage, DiffSnapshots, Difference, DifferenceKind};
 
-/// Returns the next differences. With the later snapshot first, there is the refusal [`Refusal::Malformed`].
+/// Returns the next differences.
 pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> Result<DiffPage, MetadataError> {
     let number = |name: &str| {
         Ok::<_, MetadataError>(catalog::find(view, root, name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?.number)
     };
-    let (from, to) = (number(&request.from)?, request.to.as_deref().map_or(Ok(past::NOW), number)?);
+    let (from, to) = (number(&request.from)?, request.to.as_deref().map_or(Ok(CommitNumber::NOW), number)?);
     let deletions = ROOTS.referred(view, root)?.deletions;
     // The rows of a deleted snapshot move backwards, and could pass the cursor.
     if from > to {
-        return Err(Refusal::Malformed.into());
+        return Err(SnapshotRefusal::WrongOrder.into());
     } else if request.after.as_ref().is_some_and(|after| after.deletions != deletions) {
         return Err(SnapshotRefusal::DeletedMeanwhile.into());
     } else if root::first_deleted(view, root, from)?.is_some_and(|deleted| deleted < to) {

@@ -3,7 +3,7 @@
 //! The mark keeps new hard links from crossing the root. Those from before it are checked once, before the first snapshot.
 
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
+use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX};
 use crate::meta::inode::{description, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
@@ -14,6 +14,7 @@ use crate::model::{
 };
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
+use std::collections::BTreeSet;
 
 /// Maximum number of files that a failed check names.
 const NAMED_FILES_MAX: usize = 10;
@@ -51,7 +52,9 @@ fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, Roo
         return Ok((root, record));
     }
     let (is_user, below) = (!tx.request.is_privileged, usage::of_tree(&tx.state, root)?);
-    if *tx.counters.snapshot_roots >= SNAPSHOT_ROOTS_MAX / (1 + u64::from(is_user)) {
+    if *tx.counters.snapshot_roots >= SNAPSHOT_ROOTS_MAX / (1 + u64::from(is_user))
+        || is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX
+    {
         return Err(SnapshotRefusal::TooManyRoots.into());
     }
     let mut levels = past::find_roots(&tx.state, root)?.len();
@@ -69,11 +72,25 @@ fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, Roo
         }
     }
     let unchecked_from = (root != InodeId::ROOT && below.linked > 0).then_some(InodeId(0));
-    let record = RootRecord { since: tx.counters.time, unchecked_from, ..RootRecord::default() };
+    let record = RootRecord {
+        user: is_user.then(|| tx.request.user.clone()),
+        since: tx.counters.time,
+        unchecked_from,
+        ..RootRecord::default()
+    };
     tx.put(ROOTS, root, &record);
     *tx.counters.snapshot_roots += 1;
     mark::change(tx, root, |marks| *marks.has_snapshots = true)?;
     Ok((root, record))
+}
+
+/// Returns the roots that the caller has made as an ordinary user.
+pub fn of_caller(tx: &Transaction<'_>) -> Result<BTreeSet<InodeId>, StateError> {
+    let (mut roots, mut own) = (ROOTS.range(..).scan(), BTreeSet::new());
+    while let Some((root, record)) = roots.next(&tx.state)? {
+        own.extend((record.user.as_ref() == Some(&tx.request.user)).then_some(root));
+    }
+    Ok(own)
 }
 
 /// Checks the links of the next files. Returns the names in the root of those that cross it, and the first unchecked file.
@@ -119,7 +136,11 @@ pub fn first_deleted(
     root: InodeId,
     first: CommitNumber,
 ) -> Result<Option<CommitNumber>, StateError> {
-    Ok(DELETED_SNAPSHOTS.range((root, first)..=(root, past::NOW)).keys(view, 1)?.pop().map(|(_, number)| number))
+    Ok(DELETED_SNAPSHOTS
+        .range((root, first)..=(root, CommitNumber::NOW))
+        .keys(view, 1)?
+        .pop()
+        .map(|(_, number)| number))
 }
 
 /// Makes an unused root an ordinary directory.

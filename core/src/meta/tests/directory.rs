@@ -86,6 +86,8 @@ fn the_pages_of_a_listing_have_all_directories() {
     }
     let page = machine.list("a/d/", None, 9);
     let expected = DirectoryInfo {
+        snapshot: Default::default(),
+
         inode: machine.inode("a/d"),
         parent: machine.inode("a"),
         name: name("a/d"),

@@ -82,7 +82,7 @@ fn a_level_is_read_page_by_page_without_reading_below_it() {
     assert_eq!(texts(&level(&machine, "d", None, 9)), ["d/"]);
     assert_eq!(texts(&level(&machine, "d/00", None, 2)), ["d/000/", "d/001/"]);
     for prefix in ["d//", "/", "/d", "d/f001/", "e/", "d/000/y/"] {
-        assert_eq!(level(&machine, prefix, None, 9), EntryPage { entries: vec![], more: false }, "{prefix}");
+        assert_eq!(level(&machine, prefix, None, 9), EntryPage::default(), "{prefix}");
     }
 }
 

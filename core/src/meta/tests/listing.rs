@@ -84,5 +84,5 @@ fn a_page_has_no_more_files_than_its_bound() {
 #[test]
 fn a_prefix_longer_than_any_name_lists_nothing() {
     let (machine, _) = machine_with(&["a".to_owned()]);
-    assert_eq!(machine.list(&"a".repeat(100_000), None, 10), EntryPage { entries: vec![], more: false });
+    assert_eq!(machine.list(&"a".repeat(100_000), None, 10), EntryPage::default());
 }

@@ -5,7 +5,7 @@ mod random;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use crate::limit::{SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
+use crate::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
 use crate::repair::FileStatus;
 use SnapshotRefusal::*;
 
@@ -42,6 +42,9 @@ impl Machine {
                 all.insert(entry.text().to_string()[prefix.len()..].to_owned(), (entry.attributes(), origins));
                 request.after = Some(entry.text());
             }
+            if let Some(PassedName::Absent(name)) = page.passed.0 {
+                request.after = Some(name);
+            }
             if !page.more {
                 return all;
             }
@@ -61,6 +64,20 @@ impl Machine {
                 return all;
             }
         }
+    }
+
+    /// Finds a name below an id in a snapshot, or what has the id.
+    fn open_past(&self, start: Revision, below: Option<&str>) -> Result<Option<ListEntry>, Refusal> {
+        query(self.access().open_in_snapshot(&OpenInSnapshot { start, name: below.map(name) })).map(|it| it.0.entry)
+    }
+
+    fn list_past(&self, directory: Revision) -> Result<Vec<String>, Refusal> {
+        let page = query(self.access().list_in_snapshot(&ListInSnapshot { directory, after: None, limit: 9 }))?;
+        Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
+    }
+
+    fn past_id(&self, name: &str) -> Revision {
+        self.access().find_entry(&by_name(name)).unwrap().entry.unwrap().in_snapshot().unwrap()
     }
 
     fn past_rows(&self) -> usize {
@@ -206,9 +223,13 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     assert_eq!(machine.remove_directory(8, "r", false), Err(IsRoot.into()));
     machine.rename(9, "r", "gone/r").unwrap();
     machine.take("gone/r", "later").unwrap();
+    machine.set_attributes("gone/r", AttributeChange::default());
     machine.rename(10, "gone/r", "new/r").unwrap();
     machine.set_attributes("new/r", AttributeChange::default());
     assert_eq!(machine.contents("new/r/.snapshots/s/"), contents);
+    machine.expire_all();
+    machine.grant("new", user("alice"), "all").unwrap();
+    machine.user = "alice";
     let file = machine.access().stat(&by_name("new/r/.snapshots/s/d/a")).unwrap();
     assert_eq!(machine.access().stat(&FileTarget::Revision(file.revision())).unwrap(), file);
 }
@@ -233,6 +254,67 @@ fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
     machine.reclaim_all();
     assert_eq!(needs(&machine), [(true, 3)].into());
     assert_eq!(machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes, 40);
+}
+
+#[test]
+fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
+    let (mut machine, ..) = with_snapshot();
+    let copies = |machine: &Machine| {
+        let blobs = BLOBS.range(..).rows(&machine.state, usize::MAX).unwrap();
+        BTreeSet::from_iter(blobs.iter().map(|(_, blob)| blob.copies()))
+    };
+    machine.grant("r", user("alice"), "all").unwrap();
+    machine.user = "alice";
+    machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
+    let past = machine.past_id("r/.snapshots/s/d/a");
+    let request = SetKeeperCopies { keeper: KeeperId::Snapshot(past.inode.original(), past.commit), copies: Some(2) };
+    assert_eq!((machine.once(request).err(), copies(&machine)), (Some(Refusal::NotPermitted), [3].into()));
+    machine.user = ADMIN;
+    machine.once(request).unwrap();
+    let shown = machine.access().stat(&FileTarget::Revision(past)).unwrap().replication;
+    assert_eq!((shown, copies(&machine)), (2, [2].into()));
+}
+
+#[test]
+fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
+    let (mut machine, file, _) = with_snapshot();
+    machine.remove("r/d/a");
+    machine.take("r", "t").unwrap();
+    let all = machine.past_id("r/.snapshots");
+    let below = |start, name| machine.open_past(start, Some(name)).unwrap().and_then(|entry| entry.in_snapshot());
+    let [s, t] = ["s", "t"].map(|name| below(below(all, name).unwrap(), "d").unwrap());
+    let past = below(s, "a").unwrap();
+    assert_eq!((past.inode.original(), below(t, "a")), (file.inode, None));
+    assert_eq!([all, s, t].map(|id| machine.list_past(id).unwrap().join(" ")), ["s/ t/", "a", ""]);
+    let directory = |machine: &Machine, id| match machine.open_past(id, None) {
+        Ok(Some(ListEntry::Directory(directory))) => directory,
+        other => panic!("{other:?}"),
+    };
+    let top = directory(&machine, s).parent_in_snapshot().unwrap();
+    let before = directory(&machine, all);
+    assert_eq!((directory(&machine, top).parent_in_snapshot(), before.parent), (Some(all), machine.inode("r")));
+    let outside = [InodeId::ROOT, machine.inode("out")].map(|id| Revision { inode: id.in_snapshots(), ..s });
+    assert_eq!(outside.map(|id| machine.open_past(id, None)), [Ok(None), Ok(None)]);
+    assert_eq!(machine.list_past(past), Err(Refusal::DirectoryGone));
+    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    let after = directory(&machine, all);
+    assert!(after.attributes.modified > before.attributes.modified && (before.entries, after.entries) == (2, 1));
+    machine.take("r", "s").unwrap();
+    assert_eq!((machine.open_past(past, None), machine.list_past(s)), (Ok(None), Err(Refusal::DirectoryGone)));
+}
+
+#[test]
+fn a_page_passes_over_a_bounded_number_of_later_names() {
+    let (mut machine, _, contents) = with_snapshot();
+    machine.is_checked = false;
+    (0..=ABSENT_NAMES_PER_PAGE_MAX)
+        .for_each(|number| _ = machine.send(whole(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap());
+    let mut request = ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
+    let page = machine.access().list_in_snapshot(&request).unwrap();
+    let Some(PassedName::Absent(last)) = page.passed.0 else { panic!("{page:?}") };
+    request.after = Some(last);
+    let page = machine.access().list_in_snapshot(&request).unwrap();
+    assert_eq!((page.entries.len(), page.more, machine.contents("r/.snapshots/s/")), (1, false, contents));
 }
 
 #[test]
@@ -261,6 +343,7 @@ fn present_grants_on_the_directories_of_that_time_decide() {
     machine.send(whole("home/alice/own", Expect::Absent, 9)).unwrap();
     machine.take("home", "s").unwrap();
     let secret = machine.access().stat(&by_name("home/.snapshots/s/bob/secret")).unwrap();
+    let [top, bob] = ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
     machine.send(rewrite(&file, 1)).unwrap();
     machine.rename(7, "home/bob/secret", "home/alice/given").unwrap();
     machine.user = "alice";
@@ -277,6 +360,13 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         let found = query(machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{missing}"))));
         assert!(matches!(found, Err(Refusal::AccessDenied { .. })));
     }
+    assert_eq!(
+        (machine.list_past(top), machine.list_past(bob)),
+        (Ok(vec!["alice/".into()]), Err(Refusal::DirectoryGone))
+    );
+    assert_eq!([bob, secret.revision()].map(|id| machine.open_past(id, None)), [Ok(None), Ok(None)]);
+    assert_eq!(machine.open_past(bob, Some("secret")), Err(Refusal::DirectoryGone));
+    assert!(matches!(machine.open_past(top, Some("bob/secret")), Err(Refusal::AccessDenied { .. })));
     let locate = LocateGroups { inode: secret.inode, blob: file.blob.unwrap(), first: GroupIndex(0), limit: 1 };
     assert_eq!(query(machine.access().locate(&locate)), Err(Refusal::NotFound));
     assert_eq!(
@@ -312,6 +402,46 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     machine.act("r", "0", SnapshotAction::Hold).unwrap();
     machine.user = "alice";
     assert_eq!(["0", "1"].map(|name| machine.act("r", name, SnapshotAction::Delete)), [Err(Held.into()), Ok(())]);
+}
+
+#[test]
+fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
+    let mut machine = Machine::checked();
+    machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+    machine
+        .once(SetMembership { group: SNAPSHOTTERS.to_owned(), users: vec!["alice".to_owned()], is_member: true })
+        .unwrap();
+    machine.make_directory(1, "home").unwrap();
+    machine.grant("home", user("alice"), "all").unwrap();
+    machine.once(SetQuota { target: by_name("home"), change: Quota { bytes: Some(100), files: None }.into() }).unwrap();
+    let taken = [1, 2, 3, 4, 5].map(|number| {
+        machine.send(whole(&format!("home/{number}/a"), Expect::Absent, 90)).unwrap();
+        machine.user = "alice";
+        let taken = machine.take(&format!("home/{number}"), "s").err();
+        machine.user = ADMIN;
+        machine.remove(&format!("home/{number}/a"));
+        machine.expire_all();
+        taken
+    });
+    assert_eq!(taken, [None, None, None, None, Some(KeepTooMuch.into())]);
+}
+
+#[test]
+fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
+    let (mut machine, file, contents) = with_snapshot();
+    machine.link(file.inode, "r/lent/a").unwrap();
+    machine.grant("r/lent", user("bob"), "all").unwrap();
+    machine.take("r", "linked").unwrap();
+    machine.user = "bob";
+    let past = machine.access().stat(&by_name("r/.snapshots/linked/lent/a")).unwrap();
+    assert_eq!(
+        machine.access().stat(&FileTarget::Revision(past.revision())).unwrap().size,
+        contents["d/a"].1.len() as u64
+    );
+    machine.user = ADMIN;
+    let earlier = machine.past_id("r/.snapshots/s/d/a");
+    machine.user = "bob";
+    assert_eq!(machine.open_past(earlier, None), Ok(None));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::ops::Bound;
 /// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be read.
 pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPage, MetadataError> {
     path::check_start(view, request.start)?;
-    let mut page = EntryPage { entries: Vec::new(), more: false };
+    let mut page = EntryPage::default();
     if request.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }

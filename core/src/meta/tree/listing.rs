@@ -18,7 +18,7 @@ use std::ops::Bound;
 /// Returns one page of files and of the directories that users have created, in the bytewise order of their
 /// names. If the prefix is the path of such a directory, the directory itself comes first.
 pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, StateError> {
-    let mut page = EntryPage { entries: Vec::new(), more: false };
+    let mut page = EntryPage::default();
     let prefix = &request.prefix;
     if prefix.len() > NAME_BYTES_MAX {
         return Ok(page);

@@ -146,7 +146,12 @@ pub fn path_time(view: &dyn StateReader, bucket: InodeId, key: &[u8]) -> Result<
 
 /// Returns the current version of a key, if there is one.
 pub fn current(view: &dyn StateReader, key: &ObjectKey) -> Result<Option<FoundObject>, MetadataError> {
-    let NameLookup::Found(_, target) = path::look(view, &key.path())? else { return Ok(None) };
+    let target = match path::look(view, &key.path()) {
+        Ok(NameLookup::Found(_, target)) => target,
+        // S3 does not show snapshots.
+        Ok(_) | Err(MetadataError::Refused(Refusal::Snapshot(_))) => return Ok(None),
+        Err(error) => return Err(error),
+    };
     let record = inodes::referred(view, target.inode())?;
     let is_of_kind = record.directory().is_some() == key.is_directory;
     let above = path_time(view, key.bucket, key.name.as_bytes())?;

@@ -44,7 +44,7 @@ pub struct DiscardUnknown {
     pub history: History,
 }
 
-/// Asks the leader for a snapshot of the metadata that includes a log entry. The reply is true once it has one.
+/// Asks the leader for a Raft snapshot that includes a log entry. The reply is true once it has one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeSnapshot {
     /// The index of the log entry.

@@ -387,6 +387,8 @@ pub struct ClusterSummary {
     pub gateways: Added<2, Vec<GatewayInfo>>,
     /// The metadata nodes that are in maintenance.
     pub excused_members: Added<2, Vec<NodeId>>,
+    /// Total size of what nothing but snapshots keeps, in bytes and without replication.
+    pub snapshot_bytes: Added<2, u64>,
 }
 
 impl ClusterSummary {

@@ -52,12 +52,23 @@ pub struct FoundEntry {
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
     /// The files and directories on this page.
     pub entries: Vec<ListEntry>,
     /// True if there may be more entries after this page.
     pub more: bool,
+    /// Only on an empty page from a snapshot: the name after which the listing continues.
+    pub passed: Added<2, Option<PassedName>>,
+}
+
+/// A name at which a page from a snapshot has ended, and why it is not listed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PassedName {
+    /// It is the last one of many that were added or removed at other times.
+    Absent(NameBytes),
+    /// The snapshot has it, but with the name of the snapshot it exceeds a limit. Requests by id reach it.
+    TooLong(NameBytes),
 }
 
 /// Lists what is in the trash, ordered by [`ListEntry::text`]. Items with the same name are listed latest first.

@@ -1,9 +1,9 @@
 //! Requests about snapshots that change nothing. Their files are read by name, below
-//! [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY).
+//! [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY), or by id.
 
 use super::{FileTarget, SnapshotSchedule};
-use crate::id::{CommitNumber, InodeId};
-use crate::name::NameBytes;
+use crate::id::{CommitNumber, InodeId, Revision};
+use crate::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 
 /// Lists the next directories with snapshots that the caller can see, by id.
@@ -42,6 +42,26 @@ pub struct ListSnapshots {
     pub directory: FileTarget,
     /// The last snapshot of the page before.
     pub after: Option<CommitNumber>,
+}
+
+/// Like [`OpenEntry`](super::OpenEntry), for a client that names files and directories in a snapshot by their ids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenInSnapshot {
+    /// A result of [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    pub start: Revision,
+    /// A name below that directory; absent for the file or directory itself.
+    pub name: Option<FileName>,
+}
+
+/// Like [`ListLevel`](super::ListLevel), for a client that names directories in a snapshot by their ids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListInSnapshot {
+    /// A result of [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    pub directory: Revision,
+    /// Lists only entries after this one.
+    pub after: Option<NameBytes>,
+    /// Maximum number of entries on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
+    pub limit: u32,
 }
 
 /// Lists the next differences between a snapshot and a later state, in no order. The cost depends only on what has changed.

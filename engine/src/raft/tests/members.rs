@@ -1,6 +1,7 @@
 //! Tests what happens when metadata nodes lose their disks or move to other addresses.
 
 use super::*;
+use futures_util::FutureExt;
 
 impl Cluster {
     /// Replaces the disk of a stopped node by an empty one.
@@ -167,15 +168,14 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
         engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.local.member()).unwrap();
     let replace =
         vec![openraft::ChangeMembers::AddVoterIds([new].into()), openraft::ChangeMembers::RemoveVoters([lost].into())];
-    let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().len();
-    let mut metrics = engine.metrics();
-    tokio::select! {
-        biased;
-        _ = async { while sets() == 1 { metrics.changed().await.unwrap(); } } => {}
-        _ = engine.change_membership(openraft::ChangeMembers::Batch(replace), false) => panic!("it was completed"),
-    }
-    assert_eq!(sets(), 2);
-    wait_until("the change is completed", || sets() == 1).await;
+    // One poll sends the first of the two steps, and the second never follows.
+    assert!(engine.change_membership(openraft::ChangeMembers::Batch(replace), false).now_or_never().is_none());
+    let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().clone();
+    wait_until(
+        "the change is completed",
+        || matches!(&sets()[..], [all] if all.contains(&new) && !all.contains(&lost)),
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -69,7 +69,7 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     ];
     let mut wrong = Vec::new();
     for (sender, signer) in senders {
-        for Case { number: (service, method), by, send } in cases(&it, sender, SessionId(1)) {
+        for Case { number: (service, method), by, send } in cases(&it, sender, SessionId(1), it.file.revision()) {
             let table = [NAMESPACE, CHUNKS, NODE].into_iter().find(|table| table.service == service).unwrap();
             let row = table.rows.iter().find(|row| row.method == method).unwrap();
             let to = if service == Service::Chunks { &storage } else { &metadata };

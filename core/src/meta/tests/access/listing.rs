@@ -14,6 +14,8 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
     machine.upload("top", 0);
     let (id, parent, epoch) = (machine.inode("home"), InodeId::ROOT, FileTime::default());
     let bare = ListEntry::Directory(DirectoryInfo {
+        snapshot: Default::default(),
+
         inode: id,
         parent,
         name: name("home"),

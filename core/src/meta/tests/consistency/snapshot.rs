@@ -10,10 +10,10 @@ pub fn check(state: &Memory) {
     let [mut listed, mut snapshots, mut named, mut deleted] = [(); 4].map(|()| BTreeSet::new());
     let [mut rows, mut index] = [(); 2].map(|()| BTreeSet::new());
     let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
-    let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), 0);
+    let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), (0, 0));
     for (key, value) in &state.pairs {
         match inspect::record(key, value).unwrap().unwrap() {
-            StateRecord::Counters((), counters) => counted = *counters.snapshot_roots,
+            StateRecord::Counters((), counters) => counted = (*counters.snapshot_roots, *counters.snapshot_bytes),
             StateRecord::Root(root, record) => {
                 roots.insert(root);
                 listed.extend(record.snapshots.into_iter().map(|number| (root, number)));
@@ -38,7 +38,7 @@ pub fn check(state: &Memory) {
             _ => {}
         }
     }
-    assert_eq!((&roots, roots.len() as u64), (&marked, counted));
+    assert_eq!((&roots, roots.len() as u64), (&marked, counted.0));
     assert_eq!((&listed, &listed, &rows, &needed), (&snapshots, &named, &index, &uses));
     assert!(listed.is_disjoint(&deleted) && deleted.iter().all(|(root, _)| roots.contains(root)));
     assert!(
@@ -51,5 +51,6 @@ pub fn check(state: &Memory) {
             *kept.entry(root).or_default() += length;
         }
     }
-    assert_eq!(kept, bytes);
+    let only = BTreeSet::from_iter(uses.iter().map(|(blob, ..)| *blob).filter(|blob| !used.contains(blob)));
+    assert_eq!((kept, only.iter().map(|blob| lengths[blob]).sum()), (bytes, counted.1));
 }

@@ -265,6 +265,8 @@ impl Model {
         let text = &self.first_names[&inode];
         let children = self.children(text);
         DirectoryInfo {
+            snapshot: Default::default(),
+
             inode,
             parent: self.parent(text),
             name,

@@ -1,0 +1,86 @@
+//! The directories with snapshots, and the snapshots of one of them. Their files are browsed like any others.
+
+use super::Context;
+use super::command::{actions, command, quoted};
+use super::element::{card, counted, empty, grouped, name, table, time};
+use super::tone::Icon;
+use crate::route::Route;
+use dfs_core::name::{FileName, NameBytes};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{RootInfo, SNAPSHOTS_DIRECTORY, SnapshotAuthor, SnapshotInfo};
+use maud::{Markup, html};
+use std::cmp::Reverse;
+
+/// Maximum number of directories on the page.
+const ROOTS_MAX: usize = 200;
+
+/// Shows the directories whose snapshots keep the most.
+pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
+    if roots.is_empty() {
+        let how = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };
+        return html! { div.card { (empty("No snapshots", how)) } };
+    }
+    let mut largest = Vec::from_iter(roots);
+    largest.sort_by_key(|root| Reverse(root.kept_bytes));
+    let rows = html! {
+        @for root in largest.iter().take(ROOTS_MAX) {
+            @let route = Route::Snapshots { name: FileName::new(&root.directory).ok() };
+            tr {
+                th.wide scope="row" { a.entry href=(route) { (Icon::DIRECTORY) (name(root.directory.or_root())) } }
+                td.optional { (root.schedule) }
+                td.number { (ByteCount(root.kept_bytes)) }
+            }
+        }
+    };
+    let body = html! {
+        (table("Directories with snapshots", &[("Name", ""), ("Schedule", "optional"), ("Only in snapshots", "number")], rows))
+        @if roots.len() > ROOTS_MAX { p { "To list all: " (command("dfs-cli snapshot list")) } }
+    };
+    let total = context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
+    card("Directories with snapshots", html! { @if let Some(total) = total { "Snapshots keep " (total) } }, body)
+}
+
+/// Shows the snapshots of a directory, the newest first.
+pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup {
+    let Some(newest) = snapshots.last() else {
+        return html! { div.card { (empty("No snapshots", "The directory has none.")) } };
+    };
+    let prefix = directory.map(FileName::prefix).unwrap_or_default();
+    let rows = html! {
+        @for info in snapshots.iter().rev() {
+            @let path = NameBytes::concat(&[&prefix, SNAPSHOTS_DIRECTORY.as_bytes(), b"/", info.name.as_bytes()]);
+            tr {
+                th.wide scope="row" {
+                    a.entry href=[FileName::new(&path).ok().map(Route::directory)] {
+                        (Icon::DIRECTORY) span { (info.name) @if info.is_held { " " small { "held" } } }
+                    }
+                }
+                td.number.optional.soft { (time(info.time)) }
+                td.optional {
+                    @match &info.author {
+                        SnapshotAuthor::Schedule => "the schedule",
+                        SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) => (user),
+                    }
+                }
+                td.number.optional { (grouped(info.files)) }
+                td.number { (ByteCount(info.bytes)) }
+            }
+        }
+    };
+    let headings = [
+        ("Name", ""),
+        ("Taken (UTC)", "number optional"),
+        ("By", "optional"),
+        ("Files", "number optional"),
+        ("Size", "number"),
+    ];
+    let of_newest = format!("{} {}", quoted(&[b"dfs:/", &prefix[..]].concat()), newest.name);
+    let commands = actions([
+        ("Show what has changed since the newest", format!("dfs-cli snapshot diff {of_newest}")),
+        ("Show what restoring it would undo", format!("dfs-cli snapshot restore {of_newest} --dry-run")),
+    ]);
+    html! {
+        (card("Snapshots", counted(snapshots.len() as u64, "snapshot", "snapshots"), table("Snapshots", &headings, rows)))
+        (card("Commands", "", commands))
+    }
+}

@@ -1,0 +1,45 @@
+//! Asks the cluster about inodes and names. Those in snapshots have requests of their own.
+
+use super::Volume;
+use crate::error::errno;
+use crate::names::EntryName;
+use dfs_client::{FileTarget, InodeId, NameBytes};
+use dfs_core::wire::metadata::{EntryPage, FoundEntry, ListInSnapshot, ListLevel, OpenInSnapshot, OpenedEntry};
+use rustix::io::Errno;
+
+impl Volume {
+    /// Requests the state of an inode.
+    pub(super) async fn request_inode(&self, id: InodeId) -> Result<FoundEntry, Errno> {
+        let Some(start) = self.live.in_snapshot(id)? else {
+            return self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno);
+        };
+        let OpenedEntry { entry, rights, is_sealed, .. } =
+            self.client.tree().open_in_snapshot(&OpenInSnapshot { start, name: None }).await.map_err(errno)?;
+        Ok(FoundEntry { entry, rights, is_sealed })
+    }
+
+    /// Requests what has a name.
+    pub(super) async fn request_name(&self, name: &EntryName) -> Result<OpenedEntry, Errno> {
+        let (tree, path) = (self.client.tree(), name.path()?);
+        match self.live.in_snapshot(name.directory)? {
+            Some(start) => tree.open_in_snapshot(&OpenInSnapshot { start, name: Some(path.name) }).await,
+            None => tree.open(FileTarget::Path(path)).await,
+        }
+        .map_err(errno)
+    }
+
+    /// Requests the next entries of a directory.
+    pub(super) async fn request_entries(
+        &self,
+        start: InodeId,
+        after: Option<NameBytes>,
+        limit: u32,
+    ) -> Result<EntryPage, Errno> {
+        let tree = self.client.tree();
+        match self.live.in_snapshot(start)? {
+            Some(directory) => tree.list_in_snapshot(ListInSnapshot { directory, after, limit }).await,
+            None => tree.list_level_page(&ListLevel { start, prefix: NameBytes::default(), after, limit }).await,
+        }
+        .map_err(errno)
+    }
+}

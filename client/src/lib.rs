@@ -92,7 +92,7 @@ pub use error::{ClientError, ErrorKind, TransferFailure};
 pub use invitation::{InvalidInvitation, Invitation};
 pub use joining::Joining;
 pub use keepers::{AppliedReplication, KeeperListing, KeptCopies};
-pub use listing::Listing;
+pub use listing::{ListedName, Listing};
 pub use memory::TransferMemory;
 pub use object::Objects;
 pub use progress::{AlreadyStored, Progress};

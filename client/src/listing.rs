@@ -21,7 +21,7 @@ pub struct Listing {
     after: Option<NameBytes>,
     page: VecDeque<ListEntry>,
     more: bool,
-    /// True if a name in a snapshot was too long. That fails the listing, but only after all other names.
+    /// True if a name in a snapshot was too long.
     has_omitted: bool,
 }
 
@@ -48,52 +48,70 @@ impl Listing {
     /// after the last one. A directory comes before everything in it.
     ///
     /// # Errors
-    /// The same as those of [`Listing::next`].
+    /// The same as those of [`Listing::next`]. A name in a snapshot that is too long fails the listing after all other names.
     pub async fn next_entry(&mut self) -> Result<Option<ListEntry>, ClientError> {
+        loop {
+            match self.next_name().await? {
+                Some(ListedName::Entry(entry)) => return Ok(Some(entry)),
+                Some(ListedName::TooLong(_)) => self.has_omitted = true,
+                None if self.has_omitted => return Err(ClientError::Refused(Refusal::NameTooLong)),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Like [`Listing::next_entry`], and also returns the names that are too long.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub async fn next_name(&mut self) -> Result<Option<ListedName>, ClientError> {
         while self.page.is_empty() && self.more {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
             let request = ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
-            let page =
-                page_with_omissions(&self.client, request, |request| &mut request.after, &mut self.has_omitted).await?;
-            let last = page.entries.last().map(ListEntry::text);
+            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            let passed = page.passed.0.clone().map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
+            let last = page.entries.last().map(ListEntry::text).or(passed);
             if page.more && last <= self.after {
                 return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
             }
             self.after = last.or(self.after.take());
             self.more = page.more;
             self.page = page.entries.into();
+            if let Some(PassedName::TooLong(name)) = page.passed.0 {
+                return Ok(Some(ListedName::TooLong(name)));
+            }
         }
-        if self.page.is_empty() && self.has_omitted {
-            return Err(ClientError::Refused(Refusal::NameTooLong));
-        }
-        Ok(self.page.pop_front())
+        Ok(self.page.pop_front().map(ListedName::Entry))
     }
 }
 
-/// Requests one page. It is empty only at the end. Fails at a name in a snapshot that is too long.
-pub(crate) async fn page<R: Request<Reply = EntryPage>>(
-    client: &ClientContext,
-    request: R,
-    after: fn(&mut R) -> &mut Option<NameBytes>,
-) -> Result<EntryPage, ClientError> {
-    let mut has_omitted = false;
-    let page = page_with_omissions(client, request, after, &mut has_omitted).await?;
-    if has_omitted { Err(ClientError::Refused(Refusal::NameTooLong)) } else { Ok(page) }
+/// One result of [`Listing::next_name`].
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are entries")]
+pub enum ListedName {
+    /// A file or directory.
+    Entry(ListEntry),
+    /// A name in a snapshot that exceeds a limit with the name of the snapshot. That of a directory ends with a slash.
+    TooLong(NameBytes),
 }
 
-/// Repeats a request after the names that a snapshot does not list.
-async fn page_with_omissions<R: Request<Reply = EntryPage>>(
+/// Requests one page. It is empty only at the end, because this continues after the names that a snapshot lacks.
+pub(crate) async fn page<R: Request<Reply = EntryPage>>(
     client: &ClientContext,
     mut request: R,
     after: fn(&mut R) -> &mut Option<NameBytes>,
-    has_omitted: &mut bool,
 ) -> Result<EntryPage, ClientError> {
     loop {
         let page = client.leader.ask(&request, Subject::Cluster).await?;
-        let Some(PassedName::Absent(name) | PassedName::TooLong(name)) = &*page.passed else { return Ok(page) };
-        *has_omitted |= matches!(*page.passed, Some(PassedName::TooLong(_)));
-        if after(&mut request).replace(name.clone()).is_some_and(|before| before >= *name) {
-            return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+        match page.passed.0 {
+            None => return Ok(page),
+            Some(PassedName::TooLong(_)) => return Err(ClientError::Refused(Refusal::NameTooLong)),
+            Some(PassedName::Absent(name)) if Some(&name) > after(&mut request).as_ref() => {
+                *after(&mut request) = Some(name)
+            }
+            Some(PassedName::Absent(_)) => {
+                return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+            }
         }
     }
 }

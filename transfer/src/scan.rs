@@ -9,6 +9,7 @@ use crate::local::hard_link::LocalInode;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::attributes;
 use crate::side::Side;
+use dfs_client::ListedName;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::{ClientError, Listing};
@@ -74,15 +75,10 @@ impl Scan {
                 Ok(entries)
             }
             Scan::Cluster(listing, tree) => {
-                while tree.entries.len() < LIST_PAGE_MAX {
-                    match listing.next_entry().await {
-                        // The next call gets this error again.
-                        Err(ClientError::Refused(Refusal::NameTooLong)) if !tree.entries.is_empty() => break,
-                        next => {
-                            let Some(listed) = next? else { break };
-                            tree.add(listed)?;
-                        }
-                    }
+                while tree.entries.len() < LIST_PAGE_MAX
+                    && let Some(listed) = listing.next_name().await?
+                {
+                    tree.add(listed)?;
                 }
                 Ok(std::mem::take(&mut tree.entries))
             }
@@ -95,7 +91,7 @@ impl Scan {
 pub struct ListedTree {
     prefix: NameBytes,
     exclusions: Exclusions,
-    /// The last path that was added, and whether it is excluded.
+    /// The last path that was added, and whether all below it is left out.
     last: (NameBytes, bool),
     entries: Vec<Entry>,
 }
@@ -105,8 +101,11 @@ impl ListedTree {
         ListedTree { prefix, exclusions, last: Default::default(), entries }
     }
 
-    fn add(&mut self, listed: ListEntry) -> Result<(), ClientError> {
-        let text = listed.text();
+    fn add(&mut self, listed: ListedName) -> Result<(), ClientError> {
+        let text = match &listed {
+            ListedName::Entry(entry) => entry.text(),
+            ListedName::TooLong(name) => name.clone(),
+        };
         let path =
             text.strip_prefix(&*self.prefix).ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
         let known = path.iter().zip(self.last.0.iter()).take_while(|(one, other)| one == other).count();
@@ -114,9 +113,12 @@ impl ListedTree {
             self.push(&path[..end], Node::Directory(Stamp::default()));
         }
         match listed {
-            ListEntry::Directory(_) if path.is_empty() => {}
-            ListEntry::Directory(directory) => self.push(path, Node::Directory(directory.into())),
-            ListEntry::File(file) => self.push(path, Node::File(file.into())),
+            ListedName::Entry(ListEntry::Directory(_)) if path.is_empty() => {}
+            ListedName::Entry(ListEntry::Directory(directory)) => self.push(path, Node::Directory(directory.into())),
+            ListedName::Entry(ListEntry::File(file)) => self.push(path, Node::File(file.into())),
+            ListedName::TooLong(_) => {
+                self.push(path, Node::Unreadable(ClientError::Refused(Refusal::NameTooLong).into()))
+            }
         }
         Ok(())
     }
@@ -126,8 +128,9 @@ impl ListedTree {
             return;
         }
         let path = NameBytes::from(path);
-        self.last = (path.clone(), self.exclusions.matches(&path));
-        self.entries.push(Entry { path, node: if self.last.1 { Node::Excluded } else { node } });
+        let node = if self.exclusions.matches(&path) { Node::Excluded } else { node };
+        self.last = (path.clone(), matches!(node, Node::Excluded | Node::Unreadable(_)));
+        self.entries.push(Entry { path, node });
     }
 }
 
@@ -257,7 +260,9 @@ mod tests {
     fn a_listing_gets_all_its_directories() {
         let (exclusions, root) = start();
         let mut tree = ListedTree::new("top/".into(), exclusions, root);
-        FILES.iter().for_each(|name| tree.add(ListEntry::File(file_info(&format!("top/{name}"), 1))).unwrap());
+        FILES.iter().for_each(|name| {
+            tree.add(ListedName::Entry(ListEntry::File(file_info(&format!("top/{name}"), 1)))).unwrap()
+        });
         assert_eq!(shown(tree.entries), ENTRIES);
     }
 

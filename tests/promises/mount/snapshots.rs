@@ -166,7 +166,7 @@ fn a_restore_makes_room_in_a_quota_and_goes_on_after_a_name_that_it_cannot_resto
         long=t/$(for n in {1..509}; do printf d/; done)f; $DFS put - $PREFIX/$long <<<deep; echo a > t/a; echo z > t/z; $DFS snapshot create $PREFIX/t s
         mkdir t/q/old; mv t/q/a* t/q/old; rm t/a t/z; mkdir t/a; $DFS quota $PREFIX/t/a --files 1; $DFS put - $PREFIX/$long --overwrite <<<other
         fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
-        fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced --exclude d; is z cat $LOCAL/synced/z
+        fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
         $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; fails 'snapshot list' $DFS du $PREFIX/t/.snapshots/s"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

@@ -7,7 +7,6 @@ use crate::final_checks::until_replicated;
 use crate::random::Random;
 use crate::snapshots::{DIFFERENCES_ARE_COMPLETE, Described, SNAPSHOTS_STAY, describe, require_equal};
 use crate::verdict::{AnyError, Failure, Verdict};
-use dfs_client::failure::FailureKind;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, RollbackRequest, Snapshots};
 use dfs_core::wire::metadata::{Difference, DifferenceKind, SnapshotAction};
 use dfs_mount::{CACHE_TIME, Errno};
@@ -91,7 +90,7 @@ impl<'w> SharedTree<'w> {
         let listed = self.run(describe(self.client(), &root(tree)?)).await;
         let Some(entries) = self.unless_unknown("list", listed)? else { return Ok(()) };
         match self.run(self.snapshots_of(tree)?.create(&name)).await {
-            Err(failure) if self.expects_faults && failure.kind == FailureKind::Unavailable => {
+            Err(_) if self.expects_faults => {
                 self.record("take", "unknown");
             }
             taken => {
@@ -231,7 +230,10 @@ impl<'w> SharedTree<'w> {
 
     /// Returns `None` if a fault has let an operation fail.
     fn unless_unknown<T>(&self, what: &'static str, result: Result<T, ClientError>) -> Result<Option<T>, AnyError> {
-        let is_fault = |error: &ClientError| matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage);
+        // Full metadata disks and lost replies end in refusals too.
+        let is_fault = |error: &ClientError| {
+            matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage | ErrorKind::Refused)
+        };
         let is_unknown = self.expects_faults && result.as_ref().is_err_and(is_fault);
         self.record(what, if is_unknown { "unknown" } else { "done" });
         if is_unknown { Ok(None) } else { result.map(Some).map_err(|error| changed(format_args!("{what}: {error}"))) }

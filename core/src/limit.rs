@@ -218,7 +218,7 @@ pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 /// Maximum number of names that one page of a listing passes over because its snapshot lacks them.
 pub const ABSENT_NAMES_PER_PAGE_MAX: usize = 2048;
 /// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry handles.
-pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 256;
+pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 1024;
 /// For how long a session that has expired can be resumed, in milliseconds of cluster time.
 pub const EXPIRED_SESSION_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of expired sessions that one log entry forgets.

@@ -22,7 +22,8 @@ use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// How often the leader looks for space that can be freed.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -55,7 +56,10 @@ const BACKUP_AGE_URGENT_MS: u64 = 15_000;
 /// Tracks which part of the list of freed content the storage nodes can delete, and which part they have deleted. Clones
 /// share the same data.
 #[derive(Clone, Debug, Default)]
-pub struct FreedSpace(Arc<Mutex<Progress>>);
+pub struct FreedSpace {
+    progress: Arc<Mutex<Progress>>,
+    new_work: Arc<Notify>,
+}
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -121,7 +125,7 @@ impl FreedSpace {
     /// log entries up to `backup`. `no_copies_at` is the latest known time at which no copies were being made for repair.
     /// Returns the number before which the node can delete the content.
     pub fn record(&self, node: NodeId, deleted_before: u64, backup: Option<u64>, no_copies_at: Option<Instant>) -> u64 {
-        let mut progress = self.0.lock();
+        let mut progress = self.progress.lock();
         progress.deleted.insert(node, deleted_before);
         progress.backed_up = progress.backed_up.max(backup);
         let is_ready = |part: &&Part| {
@@ -138,19 +142,19 @@ impl FreedSpace {
     /// Records the space of a storage node.
     pub fn record_space(&self, node: NodeId, load: &StorageLoad) {
         let space = NodeSpace { chunks: load.chunk_bytes, available: load.available_bytes };
-        let mut progress = self.0.lock();
+        let mut progress = self.progress.lock();
         progress.space.insert(node, (Instant::now(), space));
         progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
     }
 
     /// Returns the size of the largest backup that a storage node has reported to this leader, in bytes.
     pub fn backup_bytes(&self) -> u64 {
-        self.0.lock().backup_bytes
+        self.progress.lock().backup_bytes
     }
 
     /// Returns what the deletion of listed content waits for, if this leader knows. `nodes` are all storage nodes.
     pub fn wait(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<FreeingWait> {
-        let progress = self.0.lock();
+        let progress = self.progress.lock();
         let is_behind = |node: &NodeId| progress.deleted.get(node).copied().unwrap_or(0) < progress.released;
         match progress.parts.front() {
             Some(part) if progress.backed_up < Some(part.index) => Some(FreeingWait::Backup),
@@ -162,7 +166,7 @@ impl FreedSpace {
     /// Returns the maximum age of backups of the metadata, in milliseconds, for a node whose backup has all log entries up to
     /// `backup`.
     pub fn backup_age_max_ms(&self, settings: &ClusterSettings, backup: Option<u64>) -> u64 {
-        let progress = self.0.lock();
+        let progress = self.progress.lock();
         let short = if progress.needs_backups { BACKUP_AGE_SHORT_MS } else { u64::MAX };
         let urgent = if backup < progress.urgent_waits_for() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
         settings.backup_interval_ms.min(short).min(urgent)
@@ -170,7 +174,7 @@ impl FreedSpace {
 
     /// Returns the number before which all live storage nodes have deleted the listed content.
     fn deleted_by_live_nodes(&self) -> u64 {
-        let mut progress = self.0.lock();
+        let mut progress = self.progress.lock();
         progress.space.retain(|_, (reported, _)| reported.elapsed() < SILENCE_MAX);
         let nodes: Vec<NodeId> = progress.space.keys().copied().collect();
         drop(progress);
@@ -180,7 +184,7 @@ impl FreedSpace {
     /// Finds out whether most storage nodes will have little free space after `freed` bytes were deleted, so that too few are
     /// left for a new file. Then deleted files are freed before their time.
     fn check_space(&self, replication: u8, freed: u64) -> bool {
-        let mut progress = self.0.lock();
+        let mut progress = self.progress.lock();
         let short = progress.space.values().filter(|(_, space)| space.is_short(freed)).count();
         let nodes = progress.space.len();
         let is_short = 2 * short > nodes && nodes - short < usize::from(replication);
@@ -194,7 +198,7 @@ impl FreedSpace {
 
     /// Records that the list has content before the number `end`, according to the state after the log entry `index`.
     fn listed(&self, end: u64, index: u64) {
-        let mut progress = self.0.lock();
+        let mut progress = self.progress.lock();
         let before = progress.parts.back().map_or(progress.released, |part| part.end);
         if end > before {
             if progress.parts.len() == PARTS_MAX {
@@ -208,20 +212,20 @@ impl FreedSpace {
 
     /// Returns the number before which all of these storage nodes have deleted the content.
     fn deleted_before(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
-        let progress = self.0.lock();
+        let progress = self.progress.lock();
         nodes.into_iter().map(|node| progress.deleted.get(&node).copied().unwrap_or(0)).min().unwrap_or(0)
     }
 
     /// Frees space until the returned future is dropped. Call this when this node becomes the leader.
     pub async fn reclaim(self, raft: RaftHandle) {
-        *self.0.lock() = Progress::default();
+        *self.progress.lock() = Progress::default();
         let leads_since = Instant::now();
         let mut uploads_checked: Option<Instant> = None;
         let mut had_work = false;
         loop {
             if uploads_checked.is_none_or(|checked| checked.elapsed() >= UPLOADS_INTERVAL) {
                 uploads_checked = Some(Instant::now());
-                let is_short = self.0.lock().is_short;
+                let is_short = self.progress.lock().is_short;
                 if let Err(refusal) = close_expired_uploads(&raft, is_short).await {
                     tracing::debug!(%refusal, "expired uploads were not closed");
                 }
@@ -233,8 +237,16 @@ impl FreedSpace {
                 tracing::debug!(%refusal, "the space of deleted files was not freed");
                 false
             });
-            sleep(if had_work { (began.elapsed() * PAUSE_SHARE).clamp(PAUSE_MIN, PAUSE_MAX) } else { INTERVAL }).await;
+            sleep((began.elapsed() * PAUSE_SHARE).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            if !had_work {
+                timeout_at(began + INTERVAL, self.new_work.notified()).await.ok();
+            }
         }
+    }
+
+    /// Makes the leader look for work now, instead of at its next interval.
+    pub fn wake(&self) {
+        self.new_work.notify_one();
     }
 
     /// Does the next part of the work. Returns false if there was nothing to do. `had_work` is the previous result.
@@ -248,7 +260,7 @@ impl FreedSpace {
         let (totals, applied, replication, listed) = raft.read_local(read).await?;
         let is_short = knows_space && self.check_space(replication, listed);
         self.listed(totals.next_deletable, applied);
-        self.0.lock().urgent_before = totals.urgent_before;
+        self.progress.lock().urgent_before = totals.urgent_before;
         let deleted_before = self.deleted_before(raft.storage_nodes().iter().map(|node| node.node));
         let command = ReclaimSpace { deleted_before, is_short, expired_uploads: Vec::new() };
         // There is probably more, and finding out costs as much as the work itself.
@@ -315,7 +327,7 @@ mod tests {
         for number in 1..=count {
             freed.listed(number, 1000 + number);
         }
-        assert!(freed.0.lock().parts.len() <= PARTS_MAX);
+        assert!(freed.progress.lock().parts.len() <= PARTS_MAX);
         tokio::time::advance(ORDERS_END_AFTER).await;
         let released = freed.record(NodeId(1), 0, Some(1000 + count / 2), None);
         assert!(released <= count / 2 && released > count / 4, "{released} of {}", count / 2);
@@ -326,11 +338,11 @@ mod tests {
     async fn urgent_content_asks_for_backups_until_they_list_it() {
         let (freed, settings) = (FreedSpace::default(), ClusterSettings::default());
         let is_asked = |backup| freed.backup_age_max_ms(&settings, backup) == BACKUP_AGE_URGENT_MS;
-        freed.0.lock().urgent_before = 3;
+        freed.progress.lock().urgent_before = 3;
         freed.listed(5, 100);
         freed.record(NodeId(1), 3, Some(90), None);
         assert!(!is_asked(Some(90)), "the content was deleted under an earlier leader");
-        freed.0.lock().urgent_before = 9;
+        freed.progress.lock().urgent_before = 9;
         freed.listed(9, 120);
         freed.listed(11, 130);
         assert_eq!([None, Some(119), Some(120)].map(is_asked), [true, true, false]);

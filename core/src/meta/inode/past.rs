@@ -12,13 +12,14 @@ use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::blob::uses;
 use crate::meta::record::{
-    BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastRow, RootRecord, VersionId,
-    VersionLayout,
+    BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastNumbers, PastRow, RootRecord,
+    VersionId, VersionLayout,
 };
-use crate::meta::state::{ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_USES, ROOTS, SHARES, Transaction};
-use crate::meta::table::{KeyRange, Record, StateError, StateReader};
+use crate::meta::state::{
+    ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_NUMBERS, PAST_USES, ROOTS, SHARES, Transaction,
+};
+use crate::meta::table::{Record, StateError, StateReader};
 use crate::name::NameBytes;
-use std::ops::RangeInclusive;
 
 const _: () = {
     let [entries, inodes, extents, shares] = PastKey::TABLES;
@@ -153,14 +154,14 @@ fn save<V: Record>(
     new: Option<&V>,
 ) -> Result<(), StateError> {
     let [old, new] = [old, new].map(|record| record.map(|record| record.to_bytes(tx.state.level)));
-    match &rows(key, home.root, home.number..=CommitNumber::NOW).rows(&tx.state, 2)?[..] {
+    match *numbers(&tx.state, key, home.root)?.since(home.number) {
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
-        [((.., number), last)] if last.value == new => {
-            remove_row(tx, key, Snapshot { number: *number, ..home }, last)?;
+        [number] => {
+            let last = PAST.referred(&tx.state, (key.clone(), home.root, number))?;
+            if last.value == new { remove_row(tx, key, Snapshot { number, ..home }, &last) } else { Ok(()) }
         }
-        _ => {}
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Replaces the past row of an inode that a snapshot reads, by one with the same version. Returns false if it reads the live inode.
@@ -170,18 +171,26 @@ pub fn rewrite_inode(
     id: InodeId,
     record: &InodeRecord,
 ) -> Result<bool, StateError> {
-    let Some((key, _)) = rows(&PastKey::Inode(id), root, number..=CommitNumber::NOW).rows(&tx.state, 1)?.pop() else {
-        return Ok(false);
-    };
-    tx.put(PAST, key, &PastRow { value: Some(record.to_bytes(tx.state.level)), owner: id });
+    let key = PastKey::Inode(id);
+    let Some(&number) = numbers(&tx.state, &key, root)?.since(number).first() else { return Ok(false) };
+    tx.put(PAST, (key, root, number), &PastRow { value: Some(record.to_bytes(tx.state.level)), owner: id });
     Ok(true)
 }
 
 /// Adds a past row. A version or another row of the same root must still keep its blob.
-pub fn add_row(tx: &mut Transaction<'_>, key: &PastKey, Snapshot { root, number }: Snapshot, row: &PastRow) {
+pub fn add_row(
+    tx: &mut Transaction<'_>,
+    key: &PastKey,
+    Snapshot { root, number }: Snapshot,
+    row: &PastRow,
+) -> Result<(), StateError> {
+    let mut all = numbers(&tx.state, key, root)?;
+    all.0.insert(all.0.len() - all.since(number).len(), number);
+    tx.put(PAST_NUMBERS, (key.clone(), root), &all);
     tx.put(PAST, (key.clone(), root, number), row);
     tx.put(PAST_BY, (root, number, key.clone()), &());
     kept_blob(key, row).into_iter().for_each(|blob| tx.put(PAST_USES, (blob, root, row.owner, number), &()));
+    Ok(())
 }
 
 /// Removes a past row, and frees the blob that only it has kept.
@@ -191,6 +200,13 @@ pub fn remove_row(
     Snapshot { root, number }: Snapshot,
     row: &PastRow,
 ) -> Result<(), StateError> {
+    let mut all = numbers(&tx.state, key, root)?;
+    all.0.retain(|other| *other != number);
+    if all.0.is_empty() {
+        tx.delete(PAST_NUMBERS, (key.clone(), root));
+    } else {
+        tx.put(PAST_NUMBERS, (key.clone(), root), &all);
+    }
     tx.delete(PAST, (key.clone(), root, number));
     tx.delete(PAST_BY, (root, number, key.clone()));
     kept_blob(key, row).map_or(Ok(()), |blob| uses::remove_past(tx, (blob, root, row.owner, number)))
@@ -209,13 +225,16 @@ pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
     }
 }
 
-/// Selects the past rows that a key has in a root at these snapshots.
-pub fn rows(
-    key: &PastKey,
-    root: InodeId,
-    numbers: RangeInclusive<CommitNumber>,
-) -> KeyRange<(PastKey, InodeId, CommitNumber), PastRow> {
-    PAST.range((key.clone(), root, *numbers.start())..=(key.clone(), root, *numbers.end()))
+/// Returns the snapshots of a root at which a key has past rows.
+pub fn numbers(view: &dyn StateReader, key: &PastKey, root: InodeId) -> Result<PastNumbers, StateError> {
+    Ok(PAST_NUMBERS.get(view, (key.clone(), root))?.unwrap_or_default())
+}
+
+/// Returns the same for an inode, for each root that has past rows of it.
+pub fn numbers_of_inode(view: &dyn StateReader, id: InodeId) -> Result<Vec<(InodeId, PastNumbers)>, StateError> {
+    let key = |root| (PastKey::Inode(id), InodeId(root));
+    let rows = PAST_NUMBERS.range(key(0)..key(u64::MAX)).rows(view, usize::MAX)?;
+    Ok(rows.into_iter().map(|((_, root), numbers)| (root, numbers)).collect())
 }
 
 /// Returns the newest snapshot before `end` that reads the extents of a version. Snapshots in between can lack the file, because it
@@ -244,9 +263,9 @@ pub fn newest_with(
     if has_it(INODES.get(&PastView::new(view, Snapshot { root, number: newest }), inode)?) {
         return Ok(Some(newest));
     }
-    let mut earlier = rows(&PastKey::Inode(inode), root, created..=newest).scan();
-    let (mut found, mut previous) = (None, created);
-    while let Some(((.., number), row)) = earlier.next(view)? {
+    let (key, mut found, mut previous) = (PastKey::Inode(inode), None, created);
+    for &number in numbers(view, &key, root)?.since(created).iter().take_while(|number| **number <= newest) {
+        let row = PAST.referred(view, (key.clone(), root, number))?;
         let covered = record.newest_before(CommitNumber(number.0 + 1)).filter(|covered| *covered > previous);
         if has_it(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
             found = covered.or(found);
@@ -258,12 +277,7 @@ pub fn newest_with(
 
 /// Returns the roots that have past rows of an inode.
 pub fn former_roots(view: &dyn StateReader, id: InodeId) -> Result<Vec<InodeId>, StateError> {
-    let (mut roots, key) = (Vec::<InodeId>::new(), |root| (PastKey::Inode(id), InodeId(root), CommitNumber(0)));
-    loop {
-        let next = roots.last().map_or(0, |last| last.0 + 1);
-        let Some((_, root, _)) = PAST.range(key(next)..key(u64::MAX)).keys(view, 1)?.pop() else { return Ok(roots) };
-        roots.push(root);
-    }
+    Ok(numbers_of_inode(view, id)?.into_iter().map(|(root, _)| root).collect())
 }
 
 /// Returns the roots from a directory upwards. One that is not in the tree has none.

@@ -9,7 +9,7 @@ use super::{description, inodes, past};
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::blob::uses;
-use crate::meta::record::{InodeRecord, PastKey, VersionLayout};
+use crate::meta::record::{InodeRecord, VersionLayout};
 use crate::meta::state::{ENTRIES, INODES, LINKS, ROOTS, SHARES, SNAPSHOTS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
@@ -141,10 +141,8 @@ fn changes_of(
     inode: InodeId,
     found: &mut BTreeSet<(Snapshot, InodeId)>,
 ) -> Result<(), StateError> {
-    for root in past::former_roots(view, inode)? {
-        for (.., number) in
-            past::rows(&PastKey::Inode(inode), root, CommitNumber(0)..=CommitNumber::NOW).keys(view, usize::MAX)?
-        {
+    for (root, numbers) in past::numbers_of_inode(view, inode)? {
+        for number in numbers.0 {
             found.extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
         }
     }

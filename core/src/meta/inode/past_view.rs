@@ -7,14 +7,14 @@ use super::{inodes, past};
 use crate::format::FormatLevel;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
-use crate::meta::record::{EntryTarget, InodeRecord, PastKey};
-use crate::meta::state::{GRANTS, INODES, PAST};
+use crate::meta::record::{EntryTarget, InodeRecord, PastKey, PastNumbers};
+use crate::meta::state::{GRANTS, INODES, PAST, PAST_NUMBERS};
 use crate::meta::table::{Key, Pairs, Record, StateError, StateReader};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// Follows a key in a bound that lies after all past rows of that key.
+/// Follows a key in a bound that lies after its rows for all roots.
 const AFTER_ALL_ROWS: [u8; 10] = [u8::MAX; 10];
 
 /// Stands for the inode of a name that a snapshot lacks. See [`PastView::for_listing`].
@@ -59,8 +59,14 @@ impl<'v> PastView<'v> {
 
     /// Returns the value that a past row gives to a key, if there is such a row.
     fn saved(&self, key: &PastKey) -> Result<Option<Option<Vec<u8>>>, StateError> {
+        self.saved_among(key, &past::numbers(self.live, key, self.snapshot.root)?)
+    }
+
+    /// Like [`PastView::saved`], if the key has rows at these snapshots.
+    fn saved_among(&self, key: &PastKey, numbers: &PastNumbers) -> Result<Option<Option<Vec<u8>>>, StateError> {
         let Snapshot { root, number } = self.snapshot;
-        Ok(past::rows(key, root, number..=CommitNumber::NOW).rows(self.live, 1)?.pop().map(|(_, row)| row.value))
+        let row = numbers.since(number).first().map(|first| PAST.referred(self.live, (key.clone(), root, *first)));
+        Ok(row.transpose()?.map(|row| row.value))
     }
 
     /// A directory that has left the root through the trash may have been filled elsewhere. No past row records that.
@@ -130,20 +136,23 @@ impl<'v> PastView<'v> {
         }
     }
 
-    /// Returns the first key within two bounds that has past rows in any root.
-    fn next_saved(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<PastKey>, StateError> {
+    /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any root.
+    fn next_saved(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<((PastKey, InodeId), PastNumbers)>, StateError> {
         let bound = |key: &[u8], is_after: bool| {
-            [&[PAST.number()][..], key, if is_after { &AFTER_ALL_ROWS[..] } else { &[] }].concat()
+            [&[PAST_NUMBERS.number()][..], key, if is_after { &AFTER_ALL_ROWS[..] } else { &[] }].concat()
         };
         let [start, end] = [(start, false), (end, true)].map(|(given, is_end)| match given {
             Bound::Included(key) => bound(key, is_end),
             Bound::Excluded(key) => bound(key, !is_end),
             Bound::Unbounded => bound(&[], is_end),
         });
-        let Some((key, value)) = self.live.scan(Bound::Included(&start), Bound::Excluded(&end), 1)?.pop() else {
-            return Ok(None);
-        };
-        Ok(Some(PAST.decode(&key, &value)?.0.0))
+        let pairs = self.live.scan(Bound::Included(&start), Bound::Excluded(&end), limit)?;
+        pairs.iter().map(|(key, value)| Ok(PAST_NUMBERS.decode(key, value)?)).collect()
     }
 }
 
@@ -171,22 +180,34 @@ impl StateReader for PastView<'_> {
             return self.live.scan(start, end, limit);
         }
         let (shows_live, mut found, mut start) = (self.shows_live(first)?, Pairs::new(), start.map(<[u8]>::to_vec));
+        let is_shown = self.shows_absent && first.first() == Some(&PastKey::TABLES[0]);
+        let absent = || is_shown.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
         while found.len() < limit {
+            // Each full page covers the keys only up to its last one.
             let from = start.as_ref().map(Vec::as_slice);
-            let saved = self.next_saved(from, end)?.map(|key| key.live());
-            if shows_live {
-                found.extend(self.live.scan(
-                    from,
-                    saved.as_deref().map_or(end, Bound::Excluded),
-                    limit - found.len(),
-                )?);
+            let saved = self.next_saved(from, end, limit)?;
+            let cut = saved.last().filter(|_| saved.len() == limit).map(|((key, _), _)| key.live());
+            let covered = cut.as_deref().map_or(end, Bound::Included);
+            let live = if shows_live { self.live.scan(from, covered, limit)? } else { Pairs::new() };
+            let last = live.last().filter(|_| live.len() == limit).map(|(key, _)| key.clone()).or(cut.clone());
+            let mut merged = BTreeMap::from_iter(live.into_iter().map(|(key, value)| (key, Some(value))));
+            for ((past, root), numbers) in saved {
+                let key = past.live();
+                let value = match &last {
+                    Some(last) if key > *last => break,
+                    _ if root == self.snapshot.root => self.saved_among(&past, &numbers)?,
+                    // The page may have ended before the row of this root.
+                    _ if Some(&key) == cut.as_ref() => self.saved(&past)?,
+                    _ => None,
+                };
+                let shown = merged.entry(key).or_default();
+                *shown = value.unwrap_or_else(|| shown.take());
             }
-            let Some(key) = saved.filter(|_| found.len() < limit) else { break };
-            let is_shown = self.shows_absent && key.first() == Some(&PastKey::TABLES[0]);
-            let absent = || is_shown.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
-            found.extend(self.get(&key)?.or_else(absent).map(|value| (key.clone(), value)));
-            start = Bound::Excluded(key);
+            found.extend(merged.into_iter().filter_map(|(key, value)| Some((key, value.or_else(absent)?))));
+            let Some(last) = last else { break };
+            start = Bound::Excluded(last);
         }
+        found.truncate(limit);
         Ok(found)
     }
 }

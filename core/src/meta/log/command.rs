@@ -286,8 +286,10 @@ impl Command {
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
-            Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
-            Command::PrepareSnapshots(_) | Command::ChangeSnapshot(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
+            Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            Command::ReclaimSpace(_) | Command::PrepareSnapshots(_) | Command::ChangeSnapshot(_) => {
+                SNAPSHOT_ROWS_PER_ENTRY_MAX
+            }
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::ForgetSessions(_) => CLAIMED_FILES_MAX as usize,

@@ -6,6 +6,7 @@ use crate::model::SnapshotSchedule;
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// A directory that has snapshots or a schedule, or is about to get them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +49,24 @@ pub struct PastRow {
     pub value: Option<Vec<u8>>,
     /// The inode that the row belongs to. For an entry that is its directory.
     pub owner: InodeId,
+}
+
+/// The numbers of the snapshots at which a key has past rows, the oldest first. Deleted snapshots count until their rows have moved.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastNumbers(pub Vec<CommitNumber>);
+
+impl PastNumbers {
+    /// Returns those from `first` on. The snapshot `first` reads the row of the first one.
+    #[must_use]
+    pub fn since(&self, first: CommitNumber) -> &[CommitNumber] {
+        &self.0[self.0.partition_point(|number| *number < first)..]
+    }
+
+    /// Returns true if any is in a range.
+    #[must_use]
+    pub fn has_within(&self, range: Range<CommitNumber>) -> bool {
+        self.since(range.start).first().is_some_and(|number| *number < range.end)
+    }
 }
 
 impl RootRecord {

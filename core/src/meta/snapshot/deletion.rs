@@ -29,7 +29,7 @@ pub fn advance_one(tx: &mut Transaction<'_>, root: InodeId, number: CommitNumber
     for (.., key) in &keys {
         let row = PAST.referred(&tx.state, (key.clone(), root, number))?;
         let home = next_home(tx, (deleted, &record), key, &row)?;
-        home.into_iter().for_each(|number| past::add_row(tx, key, Snapshot { root, number }, &row));
+        home.map_or(Ok(()), |number| past::add_row(tx, key, Snapshot { root, number }, &row))?;
         past::remove_row(tx, key, deleted, &row)?;
         if home.is_none() {
             past::kept_blob(key, &row).map_or(Ok(()), |blob| need::lower(tx, blob, &mut groups))?;
@@ -58,8 +58,7 @@ fn next_home(
         }
     };
     let Some(home) = home else { return Ok(None) };
-    let between = past::rows(key, root, home..=CommitNumber(number.0 - 1)).keys(&tx.state, 1)?;
-    Ok(between.is_empty().then_some(home))
+    Ok((!past::numbers(&tx.state, key, root)?.has_within(home..number)).then_some(home))
 }
 
 /// Forgets that a version was given up, when the last snapshot that has it is gone.

@@ -36,7 +36,7 @@ pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> R
         (rows_after(cursor.as_deref()), DiffPage::default(), PageBudget::new(u32::MAX));
     while let Some((row, ())) = rows.next(view)? {
         let (_, number, key) = &row;
-        let is_first = past::rows(key, root, from..=CommitNumber(number.0 - 1)).keys(view, 1)?.is_empty();
+        let is_first = !past::numbers(view, key, root)?.has_within(from..*number);
         let found = match key {
             PastKey::Entry(directory, name) if is_first => states.of_entry(*directory, name)?,
             PastKey::Inode(id) if is_first => states.of_inode(*id)?,

@@ -13,7 +13,7 @@ use crate::meta::record::{
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
-use crate::meta::record::{ExpiredLocks, ExpiredSession, PastKey, PastRow, RootRecord};
+use crate::meta::record::{ExpiredLocks, ExpiredSession, PastKey, PastNumbers, PastRow, RootRecord};
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
     BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
@@ -268,6 +268,8 @@ tables! {
     0x97 PAST_BYTES: Table<InodeId, u64> => PastBytes;
     /// The versions in the snapshots of a root that an administrator has given up.
     0x98 PAST_GIVEN_UP: Table<(InodeId, CommitNumber), ()> => PastGivenUp;
+    /// The snapshots at which a key has past rows in a root. It replaces scans of the past rows by point lookups.
+    0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
 }
 
 macro_rules! versions {
@@ -320,6 +322,7 @@ versions! {
     OldVersion: 2, 3 at SECOND;
     OriginRecord: 1;
     PartInfo: 1;
+    PastNumbers: 1;
     PastRow: 1;
     Quota: 1;
     ReceiptRecord: 1;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn check(state: &Memory) {
     let [mut roots, mut marked] = [(); 2].map(|()| BTreeSet::new());
     let [mut listed, mut snapshots, mut named, mut deleted] = [(); 4].map(|()| BTreeSet::new());
-    let [mut rows, mut index] = [(); 2].map(|()| BTreeSet::new());
+    let [mut rows, mut index, mut numbered] = [(); 3].map(|()| BTreeSet::new());
     let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
     let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), (0, 0));
     for (key, value) in &state.pairs {
@@ -27,6 +27,10 @@ pub fn check(state: &Memory) {
                 rows.insert((root, number, key));
             }
             StateRecord::PastBy(key, ()) => index.extend([key]),
+            StateRecord::PastNumbers((key, root), numbers) => {
+                assert!(!numbers.0.is_empty() && numbers.0.is_sorted_by(|one, next| one < next));
+                numbered.extend(numbers.0.into_iter().map(|number| (root, number, key.clone())));
+            }
             StateRecord::PastUse(key, ()) => uses.extend([key]),
             StateRecord::PastBytes(root, sum) => bytes.extend([(root, sum)]),
             StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(&root)),
@@ -39,7 +43,7 @@ pub fn check(state: &Memory) {
         }
     }
     assert_eq!((&roots, roots.len() as u64), (&marked, counted.0));
-    assert_eq!((&listed, &listed, &rows, &needed), (&snapshots, &named, &index, &uses));
+    assert_eq!((&listed, &listed, &rows, &rows, &needed), (&snapshots, &named, &index, &numbered, &uses));
     assert!(listed.is_disjoint(&deleted) && deleted.iter().all(|(root, _)| roots.contains(root)));
     assert!(
         rows.iter().all(|(root, number, _)| listed.contains(&(*root, *number)) || deleted.contains(&(*root, *number)))

@@ -11,6 +11,7 @@ mod version;
 
 pub use attack::TOKENS_ARE_CHECKED;
 pub use listing::LISTINGS_ARE_ORDERED;
+use parking_lot::Mutex;
 pub use settings::{DetectionWindows, SETTINGS_ARE_ATOMIC};
 pub use version::VERSIONS_ARE_NOT_MIXED;
 
@@ -64,6 +65,8 @@ pub struct SharedRecords {
     pub replaces_any: bool,
     /// The files that users append to, edit and copy.
     pub(crate) composed: ComposedFiles,
+    /// When each snapshot of the whole tree was taken.
+    pub snapshot_times: Mutex<Vec<Instant>>,
 }
 
 impl SharedRecords {
@@ -76,6 +79,7 @@ impl SharedRecords {
             large_chunks_every: None,
             replaces_any: false,
             composed: ComposedFiles::default(),
+            snapshot_times: Mutex::default(),
         }
     }
 }

@@ -110,6 +110,7 @@ impl<'w> SnapshotOperator<'w> {
         let file = client.put(&format!("{}-{name}", LENT.1), name.as_bytes()).await?;
         client.grants().grant(directory.clone(), principal.clone(), Rights::ALL).await?;
         let files = self.judge.shared.oracle.acknowledged_files();
+        self.judge.shared.snapshot_times.lock().push(tokio::time::Instant::now());
         client.snapshots(None).create(&name).await.map_err(|failure| failure.message)?;
         let lent = tenant.client().tree().stat(inside(&name, &file.name)?).await?;
         tenant.client().download(&lent, &DownloadRequest::default())?.read_all().await?;

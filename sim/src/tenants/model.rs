@@ -58,6 +58,12 @@ impl<T> Versions<T> {
         let past = self.past.iter().rev().take_while(move |(_, replaced)| *replaced >= began);
         past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed)
     }
+
+    /// Returns the last value that was acknowledged at a moment, and the next one, which may have been on its way.
+    fn at(&self, moment: Instant) -> impl Iterator<Item = &T> {
+        let past = self.past.iter().skip_while(move |(_, replaced)| *replaced < moment);
+        past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed).take(2)
+    }
 }
 
 /// A directory that can have grants.
@@ -199,19 +205,22 @@ impl RightsModel {
         self.policy.since(began).all(|policy| needs.iter().all(|need| is_exact(need) && meets(policy, need)))
     }
 
-    /// Returns a name in a reply that the user was not allowed to learn. `known` are those in its request.
+    /// Returns a name in a reply that the user was not allowed to learn. `known` are those in its request. `snapshots` are
+    /// the times of the snapshots that the reply may show.
     pub fn leaked(
         &self,
         user: &str,
-        began: Instant,
+        (began, snapshots): (Instant, &[Instant]),
         shown: &BTreeSet<SecretName>,
         known: &BTreeSet<SecretName>,
     ) -> Option<SecretName> {
         // What has no name is shown with the whole name that it had.
-        let has_old_names =
-            shown.iter().any(|name| matches!(name, SecretName::File(file) if self.may_be_unlinked(*file, began)));
+        let is_in_snapshot = |file| snapshots.iter().any(|taken| self.may_list_as_of(user, began, file, *taken));
+        let is_old = |file| self.may_be_unlinked(file, began) || is_in_snapshot(file);
+        let has_old_names = shown.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
         shown.difference(known).copied().find(|name| {
             let need = match *name {
+                SecretName::File(file) if is_in_snapshot(file) => return false,
                 SecretName::File(file) => Subject::File(file).with(Right::List),
                 _ if has_old_names => return false,
                 SecretName::Slot(slot) => Subject::Slot(slot).with_any(),
@@ -219,6 +228,14 @@ impl RightsModel {
             };
             self.unmet(user, began, &[need]).is_some()
         })
+    }
+
+    /// In a snapshot, the present grants count on the directories that were above the file when it was taken.
+    fn may_list_as_of(&self, user: &str, began: Instant, file: usize, taken: Instant) -> bool {
+        let rooms = self.places[file].at(taken).filter(|place| place.is_linked()).map(|place| place.room);
+        let above =
+            |room| self.policy.at(taken).map(move |then| [Directory::Area(then.area_of(room)), Directory::Room(room)]);
+        rooms.flat_map(above).any(|above| self.policy.since(began).any(|now| now.granted(user, above).has(Right::List)))
     }
 
     fn may_be_unlinked(&self, file: usize, began: Instant) -> bool {
@@ -282,9 +299,23 @@ mod tests {
         let deleted = model.add_file(Place { room: 1, former_areas: Some([1].into()) });
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
         let began = later().await;
-        let leaks = |user, name| model.leaked(user, began, &[name].into(), &BTreeSet::new()).is_some();
+        let leaks = |user, name| model.leaked(user, (began, &[]), &[name].into(), &BTreeSet::new()).is_some();
         assert!(!leaks("bob", SecretName::File(linked)) && !leaks("bob", SecretName::Slot(0)));
         assert!(leaks("bob", SecretName::File(deleted)) && leaks("bob", SecretName::Area(1)));
         assert!(leaks("mallory", SecretName::File(linked)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_in_a_snapshot_stays_in_its_room() {
+        let mut model = RightsModel::default();
+        let (file, taken) = (model.add_file(Place::linked(0)), later().await);
+        model.places[file].confirm(Place::linked(1));
+        let leaks = |model: &RightsModel, began, snapshots: &[Instant]| {
+            model.leaked("bob", (began, snapshots), &[SecretName::File(file)].into(), &BTreeSet::new()).is_some()
+        };
+        assert!(leaks(&model, later().await, &[taken]));
+        model.policy.confirm(listing());
+        let began = later().await;
+        assert_eq!([&[taken][..], &[began], &[]].map(|times| leaks(&model, began, times)), [false, true, true]);
     }
 }

@@ -10,9 +10,9 @@ use crate::cluster::{Rejection, User};
 use crate::random::Random;
 use crate::verdict::{Failure, Verdict};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{Once, Right};
+use dfs_core::wire::metadata::{Once, Right, SNAPSHOTS_DIRECTORY};
 use dfs_core::wire::request::NAMESPACE;
+use dfs_core::wire::{Request, encode};
 use dfs_transport::exchange::CallError;
 use std::fmt::{Debug, Display};
 use tokio::time::Instant;
@@ -139,7 +139,11 @@ impl Tenant<'_> {
             }
             Err(_) => return Ok(()),
         };
-        let leaked = model.leaked(self.name, began, &shown, &SecretName::all_in(request));
+        let shows_snapshots = answer.as_ref().is_ok_and(|reply| {
+            encode(reply).windows(SNAPSHOTS_DIRECTORY.len()).any(|part| part == SNAPSHOTS_DIRECTORY.as_bytes())
+        });
+        let snapshots = if shows_snapshots { self.all.shared.snapshot_times.lock().clone() } else { Vec::new() };
+        let leaked = model.leaked(self.name, (began, &snapshots), &shown, &SecretName::all_in(request));
         let policy = model.policy.current();
         self.expect(NAMES_STAY_SECRET, leaked.is_none(), format_args!("has learnt {leaked:?} under {policy:?}"))
     }

@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
-/// Maximum time for a cluster or node to become ready after its start.
+/// Maximum time for the next node to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a command waits for the lock of a cluster directory. Another `cluster up` may hold the lock until
 /// its cluster is ready.

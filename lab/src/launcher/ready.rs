@@ -39,7 +39,7 @@ impl Launcher {
             let message = format!("{name} {what}; last log message: {}", log_file::last_message(&log));
             Failure::new(exit, message).hint(format_args!("its log is {}", log.display()))
         };
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let (mut deadline, mut fewest_late) = (Instant::now() + READY_TIMEOUT, names.len());
         loop {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
                 on_failure(name, failed(FailureKind::Other, name, "ended while it was starting".to_owned()))?;
@@ -61,7 +61,9 @@ impl Launcher {
             if late.is_empty() {
                 return Ok(());
             }
-            if Instant::now() >= deadline {
+            if late.len() < fewest_late {
+                (deadline, fewest_late) = (Instant::now() + READY_TIMEOUT, late.len());
+            } else if Instant::now() >= deadline {
                 return late.into_iter().try_for_each(|(name, reason)| {
                     let what = format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
                     on_failure(name, failed(FailureKind::Unavailable, name, what))

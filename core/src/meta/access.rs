@@ -29,6 +29,7 @@ mod usage;
 pub mod user;
 mod way;
 
+use crate::format::FormatLevel;
 use crate::meta::inode::past_file::PastFile;
 pub use permit::Permit;
 
@@ -47,6 +48,8 @@ use crate::refusal::Refusal;
 pub struct Access<'v> {
     pub(super) view: &'v dyn StateReader,
     requester: Requester,
+    /// False for a client whose build does not know snapshots, and could not list them completely.
+    knows_snapshots: bool,
 }
 
 /// Returns the user whose rights a caller has. Fails if its access key is revoked.
@@ -83,7 +86,17 @@ impl<'v> Access<'v> {
         if requester.is_disabled {
             return Err(Refusal::UserDisabled { user }.into());
         }
-        Ok(Access { view, requester: requester.signed(matches!(caller, Caller::Signed { .. })) })
+        Ok(Access::with(view, requester.signed(matches!(caller, Caller::Signed { .. }))))
+    }
+
+    fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
+        Access { view, requester, knows_snapshots: true }
+    }
+
+    /// Returns the same for a client whose build supports no higher format level.
+    #[must_use]
+    pub fn up_to(&self, level: FormatLevel) -> Access<'v> {
+        Access { knows_snapshots: level >= FormatLevel::SECOND, ..Access::with(self.view, self.requester.clone()) }
     }
 
     /// Returns the name of the user whose rights the caller has.

@@ -114,6 +114,7 @@ const START: WallTime = WallTime(1_700_000_000_000);
 pub struct Memory {
     pub pairs: BTreeMap<Vec<u8>, Vec<u8>>,
     pub gets: Cell<usize>,
+    pub scans: Cell<usize>,
     pub scan_limit_max: Cell<usize>,
     /// The keys that were deleted. A scan of an LSM tree passes over them.
     pub deleted: BTreeSet<Vec<u8>>,
@@ -129,6 +130,7 @@ impl StateReader for Memory {
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        self.scans.set(self.scans.get() + 1);
         self.scan_limit_max.set(self.scan_limit_max.get().max(limit));
         if is_empty(start, end) {
             return Ok(Pairs::new());

@@ -164,6 +164,7 @@ impl MixedCluster {
         if let Door::Mount(root) = old {
             let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
+            assert!(!root.join("plain/.snapshots").exists(), "a mount of 0.1.0 sees no snapshots");
         }
     }
 

@@ -55,11 +55,11 @@ impl NamespaceServer {
             LocateUpload => self.locate_upload(request, client),
             AbortUpload => raft.write_for(client, request),
             LocateGroups => self.locate(request, client),
-            OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),
-            StatFile => self.look_up(client, move |access| access.stat(&request.target)),
-            FindEntry => self.look_up(client, move |access| access.find_entry(&request.target)),
-            ListFiles => self.read(client, move |access| access.list(&request)),
-            ListLevel => self.read(client, move |access| access.list_level(&request)),
+            OpenEntry => self.open(client, move |access| access.up_to(level).open_entry(&request.target)),
+            StatFile => self.look_up(client, move |access| access.up_to(level).stat(&request.target)),
+            FindEntry => self.look_up(client, move |access| access.up_to(level).find_entry(&request.target)),
+            ListFiles => self.read(client, move |access| access.up_to(level).list(&request)),
+            ListLevel => self.read(client, move |access| access.up_to(level).list_level(&request)),
             ListUploads => self.read(client, move |access| access.list_uploads(&request)),
             ListExtents => self.read(client, move |access| access.list_extents(&request)),
             ListDeleted => self.list_deleted(request, client),
@@ -80,7 +80,10 @@ impl NamespaceServer {
                 self.check_space_for(request.key).await?;
                 raft.write_for(client, request).await
             },
-            Once<ChangeSnapshot> => raft.write_for(client, request),
+            Once<ChangeSnapshot> => async move {
+                // Comparisons wait for the rows of a deleted snapshot.
+                raft.write_for(client, request).await.inspect(|()| self.freed.wake())
+            },
             Once<SetSnapshotSchedule> => raft.write_for(client, request),
             ListRoots => self.read(client, move |access| access.list_roots(&request)),
             ListSnapshots => self.read(client, move |access| access.list_snapshots(&request)),

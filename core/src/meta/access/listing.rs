@@ -21,7 +21,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
-        if let Some(path) = self.snapshot_path(request.start, &request.prefix, true)? {
+        if self.knows_snapshots
+            && let Some(path) = self.snapshot_path(request.start, &request.prefix, true)?
+        {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
         let path = directory_of(&request.prefix);
@@ -53,7 +55,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
-        if let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, true)? {
+        if self.knows_snapshots
+            && let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, true)?
+        {
             return self.list_in_snapshots(&path, request);
         }
         let mut prefixes = self.listable(&request.prefix)?.into_iter();

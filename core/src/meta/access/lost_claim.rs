@@ -65,7 +65,7 @@ fn forbidden_locks(view: &dyn StateReader, (session, inode): ClaimId) -> Result<
     let Some(locks) = CLAIMS.get(view, inode)?.and_then(|mut claims| claims.0.remove(&session)) else {
         return Ok(None);
     };
-    let access = Access { view, requester: Requester::read(view, &record.user, false)? };
+    let access = Access::with(view, Requester::read(view, &record.user, false)?);
     let Some(rights) = access.on_inode(inode)?.map(|permit| permit.rights) else { return Ok(None) };
     let may_open = rights.has(Right::Read) || rights.has(Right::Write);
     Ok((!may_open || !needed_for(&locks).without(rights).is_empty()).then_some(locks))

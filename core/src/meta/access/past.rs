@@ -157,6 +157,9 @@ impl Access<'_> {
         path: &SnapshotPath<'_>,
         name: &FileName,
     ) -> Result<FoundEntry, MetadataError> {
+        if !self.knows_snapshots {
+            return Ok(FoundEntry { rights: self.requester.in_directory(self.view, path.directory.1)?, ..NOT_FOUND });
+        }
         let itself = Inside { snapshot: path.directory.0, directory: path.directory.1, outer: b"", inner: b"" };
         let inside = if path.rest.is_empty() { Some(itself) } else { self.inside(path)? };
         let Some(inside @ Inside { snapshot, directory, inner, .. }) = inside else { return Ok(NOT_FOUND) };
@@ -325,7 +328,7 @@ impl Access<'_> {
 
     /// Returns the rights in the last directory on a path that a snapshot has.
     fn rights_inside(&self, view: &PastView<'_>, inside: &Inside<'_>, path: &[u8]) -> Result<Rights, MetadataError> {
-        let past = Access { view, requester: self.requester.clone() };
+        let past = Access::with(view, self.requester.clone());
         Ok(past.rights_at(inside.directory, path)? & (Right::List | Right::Read))
     }
 

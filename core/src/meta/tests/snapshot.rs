@@ -5,7 +5,10 @@ mod random;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
+use crate::format::FormatLevel;
 use crate::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
+use crate::meta::inode::past_view::{PastView, Snapshot};
+use crate::name::NameBytes;
 use crate::repair::FileStatus;
 use SnapshotRefusal::*;
 
@@ -192,6 +195,56 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
     machine.expire_all();
     consistency::check(&machine.state);
     assert_eq!((machine.contents("r/.snapshots/s/"), machine.rows_of(DELETED_SNAPSHOTS.number())), (contents, 0));
+}
+
+#[test]
+fn a_client_of_level_1_sees_no_snapshots() {
+    let (machine, ..) = with_snapshot();
+    let seen = |level| {
+        let access = machine.access().up_to(level);
+        let listed = access.list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 }).unwrap();
+        (access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(), !listed.entries.is_empty())
+    };
+    assert_eq!([FormatLevel::FIRST, FormatLevel::SECOND].map(seen), [(false, false), (true, true)]);
+}
+
+#[test]
+fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
+    let (mut machine, ..) = with_snapshot();
+    machine.is_checked = false;
+    (0..200).for_each(|number| _ = machine.send(whole(&format!("r/many/{number}"), Expect::Absent, 0)).unwrap());
+    machine.take("r", "many").unwrap();
+    (0..200).step_by(2).for_each(|it| _ = machine.send(whole(&format!("r/many/{it}"), Expect::Any, 0)).unwrap());
+    machine.state.scans.set(0);
+    let request = ListFiles { prefix: "r/.snapshots/many/many/".into(), after: None, limit: 1000 };
+    assert_eq!(machine.access().list(&request).unwrap().entries.len(), 200);
+    assert!(machine.state.scans.get() < 40, "{} scans", machine.state.scans.get());
+}
+
+#[test]
+fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
+    let mut machine = with_snapshot().0;
+    let put =
+        |machine: &mut Machine, number| machine.send(whole(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap();
+    let then = Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
+    let taken = [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
+    (0..24).filter(|number| number % 5 < 3).for_each(|number| _ = put(&mut machine, number));
+    let directory = taken[1].root;
+    for (info, limit) in taken.iter().flat_map(|info| (1..30).map(move |limit| (info, limit))) {
+        let view = PastView::new(&machine.state, Snapshot { root: info.root, number: info.number });
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let names =
+                ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
+            let page = names.after_key(after).rows(&view, limit).unwrap();
+            found.extend(page.iter().map(|(_, target)| target.inode()));
+            after = page.last().map(|(key, _)| key.clone());
+            if page.len() < limit {
+                break;
+            }
+        }
+        assert_eq!(found, then, "{} in pages of {limit}", info.name);
+    }
 }
 
 #[test]

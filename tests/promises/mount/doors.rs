@@ -247,7 +247,7 @@ fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
         echo "named:$PREFIX $LOCAL/m dfs _netdev,noatime,log=$LOCAL/fstab.log 0 0" > fstab; export -f is fails soon
         unshare --mount bash -ec 'mount --bind sbin /sbin; trap "$DFS umount m" EXIT
             mount -a -T fstab; is content cat m/f; mount -a -T fstab; is 1 grep -c " $LOCAL/m " /proc/self/mounts
-            pkill -KILL -f "^dfs-cli mount .* $LOCAL/m "; fails "not connected" stat -f m
+            pkill -KILL -f "^dfs-cli mount .* $LOCAL/m "; soon eval "stat -f m |& grep -q not.connected"
             mount -a -T fstab; is content cat m/f'"#,
     );
 }

@@ -71,7 +71,7 @@ impl Snapshots {
         let past = FileName::new(self.past_name(request))?;
         let top = self.tree.find(past.clone()).await?.ok_or(ClientError::NotFound { target: past.clone().into() })?;
         // The difference has only one name of a file with hard links, and that can be outside of the part.
-        let edited = modified(&all);
+        let edited = inodes_of(&all, &DifferenceKind::Modified);
         let mut add_link = |entry: &ListEntry| match entry {
             ListEntry::File(file) if file.links > 1 && edited.contains(&file.inode.original()) => {
                 let name = join(part.as_bytes(), below(file.name.as_bytes(), past.as_bytes()).unwrap_or_default());
@@ -118,6 +118,7 @@ impl Snapshots {
             live,
             is_copy: request.to.is_some(),
             shared: BTreeSet::new(),
+            unlinked: BTreeSet::new(),
             linked: BTreeMap::new(),
             directories: Vec::new(),
             done: Rollback::default(),
@@ -143,8 +144,9 @@ impl Snapshots {
                 differences = self.plan_rollback(request).await?;
             }
             if request.part.is_some() {
-                run.shared = modified(&differences);
+                run.shared = inodes_of(&differences, &DifferenceKind::Modified);
             }
+            run.unlinked = inodes_of(&differences, &DifferenceKind::Removed);
             for Difference { name, kind, .. } in &differences {
                 let from = if let DifferenceKind::Renamed(from) = kind { Some(from) } else { None };
                 for name in from.into_iter().chain([name]) {
@@ -175,8 +177,8 @@ impl Snapshots {
     }
 }
 
-fn modified(differences: &[Difference]) -> BTreeSet<InodeId> {
-    differences.iter().filter(|it| it.kind == DifferenceKind::Modified).map(|it| it.inode).collect()
+fn inodes_of(differences: &[Difference], kind: &DifferenceKind) -> BTreeSet<InodeId> {
+    differences.iter().filter(|it| it.kind == *kind).map(|it| it.inode).collect()
 }
 
 fn join(above: &[u8], name: &[u8]) -> Vec<u8> {
@@ -198,6 +200,8 @@ struct Run {
     is_copy: bool,
     /// The changed inodes that can have other names outside of `live`. Those must keep their present bytes.
     shared: BTreeSet<InodeId>,
+    /// The inodes that have lost a name since the snapshot. They may get it back, so they cannot stand for another file.
+    unlinked: BTreeSet<InodeId>,
     /// The live inode of each file with hard links that was restored, by its inode in the snapshot.
     linked: BTreeMap<InodeId, InodeId>,
     /// The directories that get their attributes at the end, the highest first.
@@ -429,7 +433,8 @@ impl Run {
         let own = now.filter(|now| now.attributes.file_type == then.attributes.file_type && may_change(now));
         let has_bytes =
             |now: &FileInfo| now.size == then.size && (then.size == 0 || now.blob.is_some() && now.blob == then.blob);
-        let own = own.filter(|now| now.inode == then.inode.original() || then.links == 1 && has_bytes(now));
+        let is_equal = |now: &FileInfo| then.links == 1 && has_bytes(now) && !self.unlinked.contains(&now.inode);
+        let own = own.filter(|now| now.inode == then.inode.original() || is_equal(now));
         let (mut is_changed, mut file) = (true, None);
         match own {
             Some(now) if has_bytes(&now) => (is_changed, file) = (false, Some(now)),

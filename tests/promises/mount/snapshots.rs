@@ -45,6 +45,15 @@ fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
 }
 
 #[test]
+fn a_restored_file_does_not_stay_a_hard_link_of_the_one_that_had_replaced_it() {
+    needs!();
+    let script = r#"mkdir t; : > t/empty; echo old > t/b; ln t/b t/c; $DFS snapshot create $PREFIX/t s
+        rm t/c; : > t/b; mv t/b t/empty; $DFS snapshot restore $PREFIX/t s --yes
+        is '' $DFS cat $PREFIX/t/empty; is old $DFS cat $PREFIX/t/c; soon test t/b -ef t/c; soon test ! t/b -ef t/empty"#;
+    Mounted::shared().run(script);
+}
+
+#[test]
 fn commands_that_read_files_read_snapshots() {
     needs!("setfacl", "getfacl");
     let script = r#"mkdir -p t/d; echo old > t/d/a; ln t/d/a t/b; head -c 5000000 /dev/urandom > t/big; printf edit | dd of=t/big seek=9 bs=1 conv=notrunc

@@ -20,6 +20,9 @@ const AFTER_ALL_ROWS: [u8; 10] = [u8::MAX; 10];
 /// Stands for the inode of a name that a snapshot lacks. See [`PastView::for_listing`].
 pub const ABSENT: InodeId = InodeId(0);
 
+/// A row of [`PAST_NUMBERS`].
+type SavedKey = ((PastKey, InodeId), PastNumbers);
+
 /// Identifies a snapshot, and says of which root it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Snapshot {
@@ -137,12 +140,7 @@ impl<'v> PastView<'v> {
     }
 
     /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any root.
-    fn next_saved(
-        &self,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<((PastKey, InodeId), PastNumbers)>, StateError> {
+    fn next_saved(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Vec<SavedKey>, StateError> {
         let bound = |key: &[u8], is_after: bool| {
             [&[PAST_NUMBERS.number()][..], key, if is_after { &AFTER_ALL_ROWS[..] } else { &[] }].concat()
         };

@@ -17,6 +17,7 @@ use crate::settings::ClientSettings;
 use crate::snapshot::Snapshots;
 use crate::source::{FileSource, ReaderSource, Source};
 use crate::sparse::{LocalCopy, SparseLayout};
+use crate::threads::ThreadTraffic;
 use crate::tree::Tree;
 use crate::upload::{StageRequest, Stager, UploadRequest};
 use crate::waiter::Waiter;
@@ -26,6 +27,7 @@ use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::time::WallTime;
+use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::NewObject;
 use dfs_core::wire::metadata::{
     FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, Signer, UploadTarget,
@@ -34,6 +36,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::identity::{Identity, PeerIdentity};
 use dfs_transport::world::World;
+use futures_util::future::join_all;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
@@ -101,7 +104,11 @@ impl Client {
         let bind = |listen: SocketAddr| {
             let usual = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
             let max_udp_payload = settings.max_udp_payload.unwrap_or(usual.max_udp_payload);
-            Endpoint::bind(world, identity.clone(), EndpointSettings { max_udp_payload, ..usual })
+            Endpoint::bind(
+                world,
+                identity.clone(),
+                EndpointSettings { max_udp_payload, large_packets: settings.large_packets, ..usual },
+            )
         };
         let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
         let endpoint = match (settings.listen, first) {
@@ -406,7 +413,24 @@ impl Client {
     /// Returns the number of bytes that this client has sent, counted as UDP payload.
     #[must_use]
     pub fn sent_bytes(&self) -> u64 {
-        self.context.endpoint.traffic().bytes().0
+        self.traffic().iter().map(|thread| thread.sent_bytes).sum()
+    }
+
+    /// Returns what the socket of each thread has sent and received, beginning with the client's own.
+    #[must_use]
+    pub fn traffic(&self) -> Vec<ThreadTraffic> {
+        self.endpoints().iter().map(ThreadTraffic::of).collect()
+    }
+
+    fn endpoints(&self) -> Vec<Endpoint> {
+        [vec![self.context.endpoint.clone()], self.context.threads.endpoints()].concat()
+    }
+
+    /// Returns how many chunks of this size a transfer moves at once if it has `asked` for that many. The default grows with the
+    /// round trip to the cluster, once there is a connection.
+    #[must_use]
+    pub fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
+        self.context.parallel_chunks(asked, chunk_size)
     }
 
     /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
@@ -421,6 +445,6 @@ impl Client {
         if let Some(upkeep) = &self.context.upkeep {
             upkeep.finish().await;
         }
-        self.context.endpoint.close().await;
+        join_all(self.endpoints().iter().map(Endpoint::close)).await;
     }
 }

@@ -6,11 +6,14 @@ use crate::flow::TransferWindow;
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
+use crate::prepared::PreparedStock;
 use crate::session::OwnSessions;
-use crate::settings::ClientSettings;
+use crate::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::threads::TransferThreads;
 use crate::upkeep::Upkeep;
 use crate::waiter::Waiter;
 use dfs_core::id::{OperationId, RequestId};
+use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey, Signer};
 use dfs_transport::address::HostAddress;
@@ -23,6 +26,8 @@ use tokio::time::timeout;
 
 /// For how long the error of an upload waits for its abort.
 const ABORT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The further bytes in transfer for each second of the round trip. A chunk takes four round trips, so this gives 128 MiB/s.
+const DISTANT_BYTES_PER_SECOND: f64 = 4.0 * 128.0 * 1024.0 * 1024.0;
 
 /// The state that all operations of a client share. The clients of a gateway's signers differ only in `leader`.
 #[derive(Clone, Debug)]
@@ -35,6 +40,8 @@ pub(crate) struct ClientContext {
     pub(crate) hedging: Arc<HedgePolicy>,
     pub(crate) sending: Arc<TransferWindow>,
     pub(crate) receiving: Arc<TransferWindow>,
+    pub(crate) threads: Arc<TransferThreads>,
+    pub(crate) prepared: Arc<PreparedStock>,
     pub(crate) endpoint: Endpoint,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) sessions: Arc<OwnSessions>,
@@ -57,6 +64,8 @@ impl ClientContext {
             sessions: Arc::default(),
             sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
+            threads: Arc::new(TransferThreads::new(world, settings.threads)),
+            prepared: Arc::default(),
             world: world.clone(),
             settings,
             endpoint,
@@ -68,6 +77,13 @@ impl ClientContext {
         let mut context = self.clone();
         (context.leader.signer, context.leader.waiter) = (Some(signer), waiter);
         context
+    }
+
+    /// Implements [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    pub(crate) fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
+        let on_the_way = || DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
+        let usual = || PARALLEL_DEFAULT + on_the_way() as usize / chunk_size.bytes() as usize;
+        asked.unwrap_or_else(usual).clamp(1, PARALLEL_MAX)
     }
 
     /// Returns the id for a new operation.

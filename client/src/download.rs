@@ -27,7 +27,7 @@ use crate::context::ClientContext;
 use crate::error::ClientError;
 use crate::flow::Pacer;
 use crate::memory::{MemoryBudget, MemoryPermit, TransferMemory};
-use crate::settings::{PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::settings::PARALLEL_DEFAULT;
 use crate::source::Source;
 use bytes::Bytes;
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId};
@@ -60,11 +60,12 @@ const LOCATED_MAX: u32 = 1024;
 const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 
 /// The options of a download.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct DownloadRequest {
     /// Number of chunks to read at the same time, at most [`PARALLEL_MAX`](crate::settings::PARALLEL_MAX). If the chunks
-    /// are large, fewer are read, so that they use at most 64 MiB of memory.
-    pub parallel: usize,
+    /// are large, fewer are read, so that they use at most 64 MiB of memory. The default is
+    /// [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    pub parallel: Option<usize>,
     /// The range of bytes to read. `None` reads the whole file.
     pub range: Option<ByteRange>,
     /// A memory limit that this download shares with others. Chunks that wait for a slow caller keep their share.
@@ -78,12 +79,6 @@ impl DownloadRequest {
     /// Returns the requested bytes of a file.
     pub(crate) fn span(&self, file: &FileInfo) -> Result<FileSpan, ClientError> {
         Ok(self.range.map_or(Ok(FileSpan { offset: 0, length: file.size }), |range| range.resolve(file.size))?)
-    }
-}
-
-impl Default for DownloadRequest {
-    fn default() -> Self {
-        DownloadRequest { parallel: PARALLEL_DEFAULT, range: None, memory: None, starts_early: false }
     }
 }
 
@@ -298,12 +293,23 @@ async fn read_revision(
         let sizes = page.extents.iter().map(|extent| extent.chunk_size);
         let chunk_size = sizes.max_by_key(|size| size.bytes()).unwrap_or(file.info.chunk_size);
         budget.take_if(|(size, _)| size.bytes() < chunk_size.bytes());
+        // The round trip does not matter for a small file.
+        let usual = (file.info.size <= chunk_size.bytes().into()).then_some(PARALLEL_DEFAULT);
+        let parallel = client.parallel_chunks(request.parallel.or(usual), chunk_size);
         let (_, budget) = budget.get_or_insert_with(|| {
-            let chunks = request.parallel.clamp(1, PARALLEL_MAX) + AHEAD;
-            (chunk_size, MemoryBudget::new(chunk_size, chunks).within(request.memory.as_ref()))
+            (chunk_size, MemoryBudget::new(chunk_size, parallel + AHEAD).within(request.memory.as_ref()))
         });
         let listed = leading(&rest, page.end);
-        match read_spans(client, (&file.info, &page.extents), known.take(), &listed, (request, budget), pieces).await {
+        match read_spans(
+            client,
+            (&file.info, &page.extents),
+            known.take(),
+            &listed,
+            (request, parallel, budget),
+            pieces,
+        )
+        .await
+        {
             Err(ClientError::NotFound { .. }) => file.renew(client, &page, first.offset).await?,
             read => read?,
         }
@@ -316,10 +322,10 @@ async fn read_spans(
     (info, extents): (&FileInfo, &[Extent]),
     mut known: Option<Locations>,
     spans: &[FileSpan],
-    (request, budget): (&DownloadRequest, &MemoryBudget),
+    (request, parallel, budget): (&DownloadRequest, usize, &MemoryBudget),
     pieces: &mut Delivery,
 ) -> Result<(), ClientError> {
-    let (parallel, mut is_early) = (request.parallel.clamp(1, PARALLEL_MAX), request.starts_early && pieces.bytes == 0);
+    let mut is_early = request.starts_early && pieces.bytes == 0;
     let read_bytes = client.receiving.pacer.as_ref().map_or(CHUNK_BYTES_MAX, Pacer::read_bytes);
     let mut reads = FuturesOrdered::new();
     let (mut located, mut located_groups, mut recent) = (BTreeMap::new(), 0, RecentBlocks::default());

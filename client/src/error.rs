@@ -214,10 +214,15 @@ impl ClientError {
         matches!(self, ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
     }
 
-    /// Returns true if a commit has failed for good, but would succeed with a new upload of the same bytes.
+    /// Returns true if a commit has failed, but would succeed with a new upload of the same bytes.
     #[must_use]
     pub fn needs_new_upload(&self) -> bool {
-        matches!(self, ClientError::Refused(Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined))
+        matches!(
+            self,
+            ClientError::Refused(
+                Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined | Refusal::PreparedForOtherTarget
+            )
+        )
     }
 
     /// Returns the rule of buckets, objects or access keys that has refused the request, if that is the error.

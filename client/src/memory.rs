@@ -17,6 +17,8 @@ pub struct TransferMemory {
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     own: Arc<Semaphore>,
+    /// The size of `own`.
+    blocks: u32,
     /// A second limit, which this transfer shares with others.
     shared: Option<TransferMemory>,
 }
@@ -54,9 +56,18 @@ impl TransferMemory {
 impl MemoryBudget {
     /// Creates a limit that allows `chunks` chunks in memory: at most 64 MiB, but always enough for one chunk.
     pub(crate) fn new(chunk_size: ChunkSize, chunks: usize) -> MemoryBudget {
+        let mut budget = MemoryBudget { own: Arc::new(Semaphore::new(0)), blocks: 0, shared: None };
+        budget.grow(chunk_size, chunks);
+        budget
+    }
+
+    /// Raises the limit to that of [`MemoryBudget::new`] with these arguments.
+    pub(crate) fn grow(&mut self, chunk_size: ChunkSize, chunks: usize) {
         let chunk_bytes = chunk_size.bytes() as usize;
         let bytes = chunk_bytes.saturating_mul(chunks).min(CLIENT_IN_FLIGHT_BYTES).max(chunk_bytes);
-        MemoryBudget { own: Arc::new(Semaphore::new(blocks(bytes) as usize)), shared: None }
+        let more = blocks(bytes).saturating_sub(self.blocks);
+        self.own.add_permits(more as usize);
+        self.blocks += more;
     }
 
     /// Adds a second limit, `memory`, which this transfer shares with others.

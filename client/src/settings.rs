@@ -16,6 +16,10 @@ pub struct ClientSettings {
     pub cluster: Option<ClusterId>,
     /// The maximum UDP payload to try, in bytes. `None` uses the default of the transport.
     pub max_udp_payload: Option<u16>,
+    /// If true, chunks travel in large packets wherever the storage node and the path allow it. That needs less CPU time.
+    pub large_packets: bool,
+    /// The maximum number of threads that transfer chunks, including the caller's. `None` is one for each core, at most four.
+    pub threads: Option<usize>,
     /// Limit on the contents of files that all transfers together send per second, and on those that they receive.
     pub bytes_per_second_max: Option<NonZeroU64>,
     /// Timeout of a request while no metadata node has ever responded to this client.
@@ -52,6 +56,8 @@ impl Default for ClientSettings {
             listen: None,
             cluster: None,
             max_udp_payload: None,
+            large_packets: true,
+            threads: None,
             bytes_per_second_max: None,
             connect_timeout: Duration::from_secs(5),
             operation_timeout: Duration::from_secs(30),
@@ -66,7 +72,7 @@ impl Default for ClientSettings {
     }
 }
 
-/// Default number of chunks that an upload or a download transfers at the same time.
+/// Default number of chunks that an upload or a download transfers at the same time, over a short round trip.
 pub const PARALLEL_DEFAULT: usize = 6;
 /// Maximum number of chunks that an upload or a download transfers at the same time.
 pub const PARALLEL_MAX: usize = 32;

@@ -30,7 +30,6 @@ use crate::context::ClientContext;
 use crate::error::{ClientError, ErrorKind, Subject, TransferFailure};
 use crate::memory::MemoryBudget;
 use crate::progress::{AlreadyStored, Progress};
-use crate::settings::PARALLEL_MAX;
 use crate::source::Source;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
@@ -85,8 +84,7 @@ pub(crate) struct Stager<'a, S> {
 
 impl<'a, S: Source> Stager<'a, S> {
     pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
-        let request = StageRequest { parallel: request.parallel.clamp(1, PARALLEL_MAX), ..request };
-        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, request.parallel + AHEAD));
+        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, 1 + AHEAD));
         let budget = budget.within(request.memory.as_ref());
         let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
         Stager { client, request, said, chunker: Some(chunker), small: None, opened: None }
@@ -159,7 +157,7 @@ impl<'a, S: Source> Stager<'a, S> {
     }
 
     /// Opens an upload, and sends `first` and the other chunks of the source.
-    async fn send(&mut self, chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
+    async fn send(&mut self, mut chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
         let (client, request, said) = (self.client, &self.request, self.said);
         let size_hint = match said {
             None if first.sums.length < request.chunk_size.bytes() => Some(chunker.given()),
@@ -171,8 +169,10 @@ impl<'a, S: Source> Stager<'a, S> {
         let resume_state = Arc::new(resume_state);
 
         let chunks_total = said.map(|size| request.chunk_size.chunk_count(size));
-        let mut plan =
-            UploadPlan::new(blob, nonce, chunks_total, request.parallel, self.timeouts(), Arc::clone(&resume_state));
+        // The round trip to the cluster is known by now.
+        let parallel = client.parallel_chunks(request.parallel, request.chunk_size);
+        chunker.budget.grow(request.chunk_size, parallel + AHEAD);
+        let mut plan = UploadPlan::new(blob, nonce, chunks_total, parallel, self.timeouts(), Arc::clone(&resume_state));
         let primary = first_group.as_ref().and_then(|group| Some(group.primary_and_replicas(ChunkIndex(0))?.0.node));
         if let Some(placement) = first_group {
             plan.handle_placed(placement)?;

@@ -17,6 +17,7 @@ mod tries;
 mod upload;
 
 pub(crate) use copy::FileCopy;
+use dfs_core::wire::metadata::UploadedBytes;
 pub use merge::FileMerge;
 pub use tries::CommitTries;
 pub use upload::Replace;
@@ -148,6 +149,9 @@ impl<'a> FileWriter<'a> {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
             };
+            if commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
+                client.prepared.handle_refused(&error);
+            }
             if retrying.as_ref().is_some_and(|retrying| retrying.elapsed() > self.time_limit) {
                 return Err(C::error(error));
             }

@@ -7,6 +7,10 @@
 //! replica checks the CRCs, and so does every read from disk. The reading client checks the tree against the checksum
 //! in the metadata.
 
+mod pair;
+
+pub use pair::PAIR_BYTES;
+
 use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -115,7 +119,9 @@ impl ChunkSums {
         };
         let whole = offset.is_multiple_of(BLOCK_BYTES) && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
         let listed = self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
-        whole && bytes.chunks(BLOCK_BYTES as usize).map(Digest::of).eq(listed.iter().copied())
+        let (pairs, rest) = bytes.as_chunks();
+        let digests = pairs.iter().flat_map(pair::digests).chain(rest.chunks(BLOCK_BYTES as usize).map(Digest::of));
+        whole && digests.eq(listed.iter().copied())
     }
 }
 
@@ -134,9 +140,17 @@ impl ChunkHasher {
         ChunkHasher::default()
     }
 
-    /// Adds the next bytes of the chunk. The total must not exceed [`CHUNK_BYTES_MAX`].
+    /// Adds the next bytes of the chunk. The total must not exceed [`CHUNK_BYTES_MAX`]. Multiples of [`PAIR_BYTES`] are fastest.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
+            if self.length().is_multiple_of(BLOCK_BYTES)
+                && let Some((pair, rest)) = bytes.split_first_chunk()
+            {
+                self.digests.extend(pair::digests(pair));
+                self.crcs.update(pair);
+                bytes = rest;
+                continue;
+            }
             let (head, rest) = bytes.split_at(bytes.len().min(self.crcs.room_in_block()));
             self.block.update(head);
             if self.crcs.update_block(head) {

@@ -115,6 +115,8 @@ pub const GROUPS_AHEAD_MAX: u32 = 256;
 pub const UNREPORTED_BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of small files that one user has prepared and not stored yet. Further ones need an open upload.
 pub const PREPARED_BLOBS_MAX: usize = 4096;
+/// Maximum number of small files that one request prepares ahead. A user gets none beyond a quarter of [`PREPARED_BLOBS_MAX`].
+pub const PREPARED_AHEAD_MAX: u16 = 128;
 /// The part of a quota from which it counts as nearly full, in percent.
 pub const QUOTA_NEARLY_FULL_PERCENT: u64 = 90;
 /// Maximum number of entries that one request to check the sums of usage reads.

@@ -3,7 +3,7 @@
 //! Only the memory of the leader has them. A new leader starts without any.
 
 use crate::id::BlobNumber;
-use crate::limit::{PREPARED_BLOBS_MAX, SMALL_FILE_MS};
+use crate::limit::{PREPARED_AHEAD_MAX, PREPARED_BLOBS_MAX, SMALL_FILE_MS};
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use std::collections::BTreeMap;
@@ -40,6 +40,13 @@ impl PreparedBlobs {
         Ok(())
     }
 
+    /// Returns how many blobs a user can get ahead. Those that it never uses must not keep it from storing small files.
+    #[must_use]
+    pub fn room_ahead(&self, user: &str) -> usize {
+        let prepared = self.users.get(user).map_or(0, BTreeMap::len);
+        (PREPARED_BLOBS_MAX / 4).saturating_sub(prepared).min(PREPARED_AHEAD_MAX.into())
+    }
+
     /// Records that a commit has stored a blob.
     pub fn handle_stored(&mut self, user: &str, blob: BlobNumber) {
         if let Some(blobs) = self.users.get_mut(user) {
@@ -64,5 +71,6 @@ mod tests {
         assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
+        assert_eq!([prepared.room_ahead("eve"), prepared.room_ahead("bob")], [0, PREPARED_AHEAD_MAX.into()]);
     }
 }

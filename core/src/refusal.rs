@@ -468,6 +468,9 @@ pub enum Refusal {
         /// Total size of what nothing but snapshots keeps, without replication.
         bytes: u64,
     },
+    /// A small blob was prepared for another number of copies than the target of its commit needs.
+    #[error("the bytes were uploaded with another number of copies than their target needs")]
+    PreparedForOtherTarget,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -53,6 +53,10 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Fills `buffer` with the bytes at `offset`, and returns how many were read. There are fewer than `buffer.len()`
     /// only at the end of the file. Implementations retry short reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// Like [`DiskFile::read_at`], for bytes that are not needed again soon. They need not enter the cache of the operating system.
+    fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.read_at(offset, buffer)
+    }
     /// Fills `buffer` with the bytes at `offset` if the operating system has them in memory. Otherwise returns false, without
     /// waiting for the bytes. Linux then begins to read them, which can wait for a busy disk, so use this only for recent data.
     fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {

@@ -89,6 +89,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::TokenExpired
         | Refusal::TokenInvalid
         | Refusal::CopiesLost
+        | Refusal::PreparedForOtherTarget
         | Refusal::CopiesConfined
         | Refusal::CopiesPending { .. }
         | Refusal::RecoveryNeeded

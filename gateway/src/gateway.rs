@@ -37,7 +37,8 @@ impl Default for GatewayOptions {
 /// Returns the settings for the clients of a gateway. S3 clients give up after a minute without a response, so it waits less.
 #[must_use]
 pub fn client_settings() -> ClientSettings {
-    ClientSettings { trash_timeout: PERMIT_WAIT, ..ClientSettings::default() }
+    // Each thread of a gateway has its own client.
+    ClientSettings { trash_timeout: PERMIT_WAIT, threads: Some(1), ..ClientSettings::default() }
 }
 
 /// The state of one gateway. Nothing in it has to survive the process.

@@ -158,7 +158,9 @@ async fn measure(
         }
     }
     if let Some(bytes) = bench.client().largest_datagram() {
-        notes.tell(format_args!("chunks travelled in datagrams of up to {bytes} bytes"));
+        let is_large = bench.client().traffic().iter().any(|thread| thread.large_packet_bytes > 0);
+        let packets = if is_large { ", as pieces of large packets" } else { "" };
+        notes.tell(format_args!("chunks travelled in datagrams of up to {bytes} bytes{packets}"));
     }
     if let Some(parts_bench) = parts_bench {
         parts_bench.close().await;

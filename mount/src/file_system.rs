@@ -32,7 +32,7 @@ use tokio::time::Instant;
 /// The caller does what Linux does before it asks a file system: it resolves paths, looks up a name before it creates, removes
 /// or renames it, and checks permissions and types. After `ESTALE`, it looks up the path again.
 ///
-/// All functions must run on one thread. They fail with the error numbers of their system calls, and with `EIO` if the cluster
+/// No two functions may run at the same time, apart from their waits. They fail with the error numbers of their system calls, and with `EIO` if the cluster
 /// does not respond. To interrupt one, drop its future.
 #[derive(Clone)]
 pub struct FileSystem {

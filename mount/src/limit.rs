@@ -27,10 +27,12 @@ pub const STREAM_BYTES_MIN: u64 = 4 * MIB as u64;
 pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum size of one copy, in bytes. The reply to the kernel has 32 bits, and the next copy starts at a round offset.
 pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
-/// Files that are uploaded while they are written.
-pub const STREAMS_MAX: usize = 2;
 /// Chunks that one transfer moves at once. It has two more in memory.
 pub const PARALLEL: usize = 3;
+/// The same for a long read or write in order, if there is memory. A second one then still has enough for [`PARALLEL`].
+pub const PARALLEL_FIRST: usize = 4;
+/// Chunks in memory of the files that are uploaded while they are written.
+pub const STREAM_CHUNKS_MAX: usize = PARALLEL_FIRST + 2 + PARALLEL + 2;
 /// Bytes in memory of all other uploads. While one is stalled, the rest is enough for another that moves one chunk at a time.
 pub const STORING_BYTES_MAX: usize = (PARALLEL + 2 + 3) * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
 /// Bytes that are read ahead for all files.

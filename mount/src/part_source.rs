@@ -42,7 +42,7 @@ impl BaseReader {
             }
         }
         spans.first()?;
-        let request = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
+        let request = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
         Some(BaseReader {
             reader: client.read_revision(Arc::clone(base), spans.clone(), &request),
             spans: spans.into(),

@@ -12,7 +12,7 @@ mod write_back;
 pub use copy::CopiedRange;
 pub use life::{Draft, DraftBase, DraftOrigin, Life, Naming, NewFile};
 pub use pending::{Author, PendingChanges};
-pub use room::{KnownRoom, RoomLedger, is_scarce};
+pub use room::{CreationRun, KnownRoom, RoomLedger, is_scarce};
 pub use write_back::{OnFailure, StoreProgress};
 
 use crate::limit::CACHE_TIME;
@@ -77,6 +77,8 @@ pub struct InodeState {
     pub is_store_queued: bool,
     /// Absent until the first write after each `open`.
     pub room: Option<KnownRoom>,
+    /// For a directory: what its next lookup or creation knows of the one before.
+    pub creation: CreationRun,
     /// The offset after the bytes of the last stream that was stored.
     stream_end: Option<u64>,
     /// Increases when the content changes, and the kernel's cache does not.
@@ -122,6 +124,7 @@ impl InodeState {
             losses: Losses::NONE,
             is_store_queued: false,
             room: None,
+            creation: CreationRun::None,
             stream_end: None,
             generation: 0,
             removals: 0,

@@ -35,7 +35,7 @@ use crate::inode_cache::InodeCache;
 use crate::interface::{KernelCache, ProcessTree};
 use crate::limit::{
     CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, ROUND_PAUSE_PER_FILE,
-    STORING_BYTES_MAX, STREAMS_MAX,
+    STORING_BYTES_MAX, STREAM_CHUNKS_MAX,
 };
 use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
@@ -161,7 +161,7 @@ impl Volume {
             spill_lane: world.scope.lane("spill"),
             memory: MemoryLimits {
                 dirty: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
-                streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+                streams: Arc::new(Semaphore::new(STREAM_CHUNKS_MAX)),
                 storing: Semaphore::new(STORING_BYTES_MAX),
                 reading: Semaphore::new(REQUESTS_BYTES_MAX),
                 writing: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),

@@ -115,10 +115,17 @@ impl Disk for Faulty<dyn Disk> {
     }
 }
 
+// A method with a default must be passed on too.
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for Faulty<dyn DiskFile> {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.switch.delay();
         self.real.read_at(offset, buffer)
+    }
+
+    fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.switch.delay();
+        self.real.read_once(offset, buffer)
     }
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {

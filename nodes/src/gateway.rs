@@ -150,8 +150,11 @@ impl GatewayThread {
         let GatewayThread { gateway, tls, settings, address, ready, mut stopping } = self;
         let world = World::production(&settings.name().to_string());
         let listener = listen(address).map_err(|cause| GatewayError::Listen { address, cause })?;
-        let options =
-            ClientSettings { max_udp_payload: Some(settings.max_udp_payload), ..dfs_gateway::client_settings() };
+        let options = ClientSettings {
+            max_udp_payload: Some(settings.max_udp_payload),
+            large_packets: settings.large_packets,
+            ..dfs_gateway::client_settings()
+        };
         let client = Client::new(&world, load_identity(&settings)?, settings.metadata, options)?;
         let _ = ready.send(());
         let stop = stopping.wait_for(|is_stopping| *is_stopping);

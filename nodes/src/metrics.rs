@@ -138,6 +138,10 @@ impl NodeParts {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
         metrics.labelled(Counter, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
+        let (sent, received) = self.endpoint.large_packet_traffic().bytes();
+        let (bytes, help) =
+            ([("sent", sent), ("received", received)], "Bytes of UDP payload that large packets have carried.");
+        metrics.labelled(Counter, "dfs_network_large_packet_bytes_total", help, "direction", bytes);
         let help = "When the certificate of this node expires, in seconds since 1970.";
         metrics.gauge("dfs_certificate_expiry_timestamp_seconds", help, self.endpoint.certificate_expires().0 / 1000);
         let help = "When the certificate of this node's authority expires, in seconds since 1970.";

@@ -131,8 +131,9 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     }
     let mut lock = Some(lock(&world, disk.clone()).await?);
     let level = Arc::new(open_level(&world, disk.clone(), build).await?);
-    let (listen, max_udp_payload) = (settings.listen, settings.max_udp_payload);
-    let endpoint_settings = EndpointSettings { listen, max_udp_payload, build, ..EndpointSettings::default() };
+    let NodeSettings { listen, max_udp_payload, large_packets, .. } = settings;
+    let endpoint_settings =
+        EndpointSettings { listen, max_udp_payload, large_packets, build, ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity, endpoint_settings)?;
     let listening = endpoint.local_address().map_err(StartError::Socket)?;
     // Port zero was replaced by the port that the operating system chose.

@@ -103,6 +103,8 @@ pub const SETTINGS: &[Setting] = &[
         about: "memory for recently read parts of the node's database (file metadata, or the index of chunks)" },
     Setting { key: "max_udp_payload_bytes", roles: ALL, default: "16000", bounds: "1200 to 65000",
         about: "largest UDP payload to try; smaller limits of a path are detected" },
+    Setting { key: "large_packets", roles: &[Role::Storage, Role::Gateway], default: "true", bounds: "true or false",
+        about: "send and accept chunks in large QUIC packets on short, clean paths; needs max_udp_payload_bytes of 16000 or more" },
     Setting { key: "metrics_listen", roles: ALL, default: "loopback and the port number of listen; off if that is in use, and for a gateway",
         bounds: "IP address and TCP port, such as 10.0.0.1:9100; or off",
         about: "address of the Prometheus endpoint (HTTP, no authentication)" },
@@ -235,6 +237,8 @@ pub struct NodeSettings {
     pub cache: ByteCount,
     /// The maximum UDP payload to try, in bytes. Smaller limits of a network path are detected.
     pub max_udp_payload: u16,
+    /// True if a storage node sends and accepts chunks in large packets.
+    pub large_packets: bool,
     /// Where Prometheus can read the node's metrics.
     pub metrics_listen: MetricsListen,
     /// Which events are logged, such as `info`.
@@ -292,6 +296,7 @@ impl NodeSettings {
             key: layers.required_path("key")?,
             cache: layers.optional("cache_bytes", cache)?.unwrap_or(CACHE_DEFAULT),
             max_udp_payload: layers.max_udp_payload()?,
+            large_packets: role == Role::Storage && layers.large_packets()?,
             metrics_listen: layers.metrics_listen()?,
             log_level: layers.log_level()?,
             log_format: layers.log_format()?,
@@ -341,6 +346,10 @@ impl Layers {
     fn max_udp_payload(&self) -> Result<u16, SettingsError> {
         let parse = |value: &Value| value.parse().filter(|bytes| UDP_PAYLOAD_BYTES.contains(bytes));
         Ok(self.optional("max_udp_payload_bytes", parse)?.unwrap_or(UDP_PAYLOAD_BYTES_DEFAULT))
+    }
+
+    fn large_packets(&self) -> Result<bool, SettingsError> {
+        Ok(self.optional("large_packets", Value::parse)?.unwrap_or(true))
     }
 
     fn metrics_listen(&self) -> Result<MetricsListen, SettingsError> {

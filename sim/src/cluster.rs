@@ -160,6 +160,11 @@ impl Cluster {
         }
     }
 
+    /// Asks for each storage node whether it uses large packets, from its next start on.
+    pub fn choose_large_packets(&mut self, mut uses: impl FnMut() -> bool) {
+        self.storage.iter_mut().for_each(|member| member.settings.large_packets = uses());
+    }
+
     /// Returns a node and all others on its host.
     pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
         let host = self.member(node)?.host();
@@ -332,6 +337,7 @@ fn settings(role: RoleSettings, node: NodeId, listen: SocketAddr) -> NodeSetting
         key: PathBuf::new(),
         cache: CACHE_DEFAULT,
         max_udp_payload: UDP_PAYLOAD_BYTES_DEFAULT,
+        large_packets: true,
         metrics_listen: MetricsListen::Off,
         log_level: LogFilter::default(),
         log_format: LogFormat::default(),

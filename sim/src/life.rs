@@ -50,6 +50,9 @@ pub const SPACE_RETURNS: &str = "space-returns";
 /// An upload has large chunks (`LARGE_CHUNK_BYTES`) if its number is a multiple of this.
 const LARGE_CHUNKS_EVERY: u64 = 6;
 
+/// Probability that a storage node uses large packets, in parts per million.
+const LARGE_PACKETS_PPM: u32 = 750_000;
+
 /// Probability of a recovery or of a changed mode in a round, if the plan has them, in parts per million.
 const OPERATOR_PPM: u32 = 250_000;
 
@@ -90,6 +93,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     world.network().set_default_link(plan.link);
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     cluster.share_hosts(plan.nodes_per_host);
+    let mut draws = world.random("packets");
+    cluster.choose_large_packets(|| draws.chance(LARGE_PACKETS_PPM));
     cluster.start().await?;
     let usual = ClusterSettings::default();
     let rebalance_min_mib = if plan.moves_copies { 0 } else { usual.rebalance_min_mib };

@@ -83,6 +83,10 @@ pub struct NetworkStatistics {
     pub sent: u64,
     /// Payload bytes of all packets, without headers.
     pub sent_bytes: u64,
+    /// The packets that were pieces of large ones.
+    pub pieces: u64,
+    /// The pieces that were lost, repeated or reordered.
+    pub disturbed_pieces: u64,
 }
 
 impl SimNetwork {
@@ -291,7 +295,11 @@ impl NetworkState {
             .or_else(|| self.links_of.get(&to).map(|link| ((any, to), link)))
             .unwrap_or((direction, &self.default_link));
         let fate = self.wires.entry(wire).or_default().carry(link, now, packet.payload.len(), &mut self.random);
-        if self.is_cut(direction) {
+        // A QUIC packet has one of its two highest bits set (RFC 9000, section 17).
+        let is_piece = packet.payload.first().is_some_and(|first| *first < 0x40);
+        self.statistics.pieces += u64::from(is_piece);
+        self.statistics.disturbed_pieces += u64::from(is_piece && !matches!(fate, Fate::Arrives { again: None, .. }));
+        if is_piece && link.passes_only_quic || self.is_cut(direction) {
             return "cut-off";
         }
         match fate {

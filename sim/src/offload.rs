@@ -6,7 +6,7 @@
 
 use crate::disk::SimDisk;
 use crate::random::{Random, Seed};
-use dfs_transport::world::{Job, Lane, LaneQueue, Offload, Scope};
+use dfs_transport::world::{Job, Lane, LaneQueue, Offload, Scope, TaskThread};
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -139,6 +139,14 @@ impl Offload for SimOffload {
     fn blocking(&self, scope: &Scope, job: Job) {
         let offload = self.clone();
         scope.spawn(async move { offload.perform(job).await });
+    }
+
+    fn thread(&self, scope: &Scope, _: &str) -> std::io::Result<TaskThread> {
+        Ok(TaskThread::current(scope))
+    }
+
+    fn cores(&self) -> usize {
+        2
     }
 }
 

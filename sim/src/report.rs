@@ -44,6 +44,12 @@ pub struct RunSummary {
     /// Number of packets that were sent over the simulated network.
     pub packets: u64,
     pub packet_bytes: u64,
+    /// The packets that were pieces of large ones.
+    #[serde(default)]
+    pub pieces: u64,
+    /// The pieces that were lost, repeated or reordered.
+    #[serde(default)]
+    pub disturbed_pieces: u64,
     /// Hash of the trace, which contains all events of the run. Runs with the same hash had the same events.
     pub trace: String,
     pub panics: u64,
@@ -124,6 +130,8 @@ impl RunSummary {
             events: report.summary.events,
             packets: report.network.sent,
             packet_bytes: report.network.sent_bytes,
+            pieces: report.network.pieces,
+            disturbed_pieces: report.network.disturbed_pieces,
             trace: report.summary.to_string(),
             panics: report.panics.count,
             operations: by_kind,

@@ -17,6 +17,7 @@ mod nodes;
 mod objects;
 mod operation;
 mod operator;
+mod packets;
 mod repair;
 mod retirement;
 mod tenants;

@@ -24,6 +24,7 @@ mod mounts;
 mod names;
 mod objects;
 mod operators;
+mod packets;
 mod placement;
 mod problems;
 mod random_writes;
@@ -128,6 +129,7 @@ impl Story {
             crowds::all(),
             downloads::all(),
             slowness::all(),
+            packets::all(),
             health::all(),
             settings::all(),
             disks::all(),

@@ -74,7 +74,11 @@ impl RunPlan {
         let metadata = if random.chance(850_000) { 3 } else { 1 };
         let storage = random.within(3..=6);
         let users = random.within(2..=4);
-        let mut link = if random.chance(400_000) { Link::lossy() } else { Link::default() };
+        let mut link = match random.within(0..=9) {
+            0..=2 => Link::lossy(),
+            3..=6 => Link::nearly_clean(),
+            _ => Link::default(),
+        };
         if random.chance(250_000) {
             link.udp_payload_max = 9_000;
         }

@@ -55,7 +55,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 /// Returns true if a gateway may send this request of clients: what it needs to upload and to read, and all about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
     match service {
-        Service::Namespace => matches!(method, 1..=3 | 6 | 19 | 22 | 28 | 31 | 71 | 81..=97),
+        Service::Namespace => matches!(method, 1..=3 | 6 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141),
         Service::Chunks => !matches!(method, 3 | 4),
         _ => false,
     }

@@ -98,7 +98,7 @@ pub struct Options {
     /// Whether symbolic links in a local source are followed.
     pub links: Links,
     /// Number of chunks of one file that are transferred at the same time.
-    pub parallel: usize,
+    pub parallel: Option<usize>,
     /// How files are stored in a cluster.
     pub uploading: UploadOptions,
     /// How files are stored on this machine.
@@ -110,7 +110,7 @@ impl Options {
     #[must_use]
     pub fn new(goal: Goal) -> Options {
         let (exclude, uploading, saving) = Default::default();
-        Options { goal, exclude, links: Links::Refused, parallel: dfs_client::PARALLEL_DEFAULT, uploading, saving }
+        Options { goal, exclude, links: Links::Refused, parallel: None, uploading, saving }
     }
 
     /// Returns how the trees are compared, if they are.

@@ -216,8 +216,9 @@ impl<'a> FileUpdates<'a> {
             }
             Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
+                let parallel = to.client.parallel_chunks(parallel, file.chunk_size);
                 let _memory = self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
-                (relay.copy(file, request(to)?).await?, Outcome::Copied)
+                (relay.copy(file, UploadRequest { parallel: Some(parallel), ..request(to)? }).await?, Outcome::Copied)
             }
             Route::Download { to, saver, memory, .. } => {
                 self.transfer.target.prepare(world, path, options.is_mirror()).await?;

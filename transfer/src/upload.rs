@@ -119,9 +119,11 @@ impl Transfer<'_> {
             return self.upload_special(path, client, request).await;
         }
         let (world, links) = (self.world, self.options.links);
-        let _memory = memory.reserve(found.size, request.chunk_size, request.parallel).await;
+        let parallel = client.parallel_chunks(request.parallel, request.chunk_size);
+        let _memory = memory.reserve(found.size, request.chunk_size, parallel).await;
         let source = open_found(world, path, links).await?;
-        let request = UploadRequest { attributes: source.attributes().unwrap_or(request.attributes), ..request };
+        let attributes = source.attributes().unwrap_or(request.attributes);
+        let request = UploadRequest { attributes, parallel: Some(parallel), ..request };
         let local = LocalFile { request: &request, size: source.size(), path, links };
         // An upload that may not replace a file is refused at once, which saves a request for each new file.
         if !self.options.is_mirror()

@@ -6,11 +6,16 @@
 //!
 //! Progress is payload that arrives, payload that leaves after it had to wait, or the peer's report of progress.
 
+use crate::endpoint::{self, pieces_of};
+use crate::exchange::CallError;
+use crate::hello::{self, Hello};
+use crate::peers::ConnectionClass;
 use crate::world::{Scope, Stopwatch};
 use dfs_core::limit::ROUND_TRIPS_ALLOWED_MAX_MS;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 /// How many times a connection is looked at within a limit for silence or a stall.
@@ -25,6 +30,15 @@ struct Shared {
     quic: quinn::Connection,
     scope: Scope,
     progress: AtomicU64,
+    /// Set after the hellos, if the connection is for bulk data.
+    bulk: OnceLock<BulkTerms>,
+}
+
+#[derive(Debug)]
+struct BulkTerms {
+    /// True if both sides have announced large packets.
+    allows_large_packets: bool,
+    _window_growth: Option<OwnedSemaphorePermit>,
 }
 
 /// Refers to a connection without keeping it open.
@@ -36,6 +50,10 @@ impl WeakConnection {
         self.0.strong_count() > 0
     }
 
+    pub(crate) fn is(&self, connection: &PeerConnection) -> bool {
+        self.0.as_ptr() == Arc::as_ptr(&connection.0)
+    }
+
     pub(crate) fn upgrade(&self) -> Option<PeerConnection> {
         self.0.upgrade().map(PeerConnection)
     }
@@ -43,7 +61,33 @@ impl WeakConnection {
 
 impl PeerConnection {
     pub(crate) fn new(quic: quinn::Connection, scope: Scope) -> PeerConnection {
-        PeerConnection(Arc::new(Shared { quic, scope, progress: AtomicU64::new(0) }))
+        PeerConnection(Arc::new(Shared { quic, scope, progress: AtomicU64::new(0), bulk: OnceLock::new() }))
+    }
+
+    /// Adapts the connection to the two hellos, which were accepted.
+    pub(crate) fn handle_hellos(&self, endpoint: &endpoint::Shared, ours: &Hello, theirs: &Hello) {
+        if ours.class == ConnectionClass::Bulk {
+            self.0.bulk.get_or_init(|| BulkTerms {
+                allows_large_packets: ours.features & theirs.features & hello::LARGE_PACKETS != 0,
+                _window_growth: endpoint.configs.grow_windows(self.quic()),
+            });
+        }
+    }
+
+    /// Returns true if this is a connection for bulk data whose sides have both announced large packets.
+    pub(crate) fn allows_large_packets(&self) -> bool {
+        self.0.bulk.get().is_some_and(|terms| terms.allows_large_packets)
+    }
+
+    /// Returns the error for a stream that has failed.
+    pub(crate) fn broken(&self) -> CallError {
+        let is_given_up = pieces_of(self.0.quic.remote_address()).is_some() && self.0.quic.close_reason().is_some();
+        if is_given_up { CallError::Rerouted } else { CallError::Broken }
+    }
+
+    /// Returns the number of clones, including this one. Each open stream has some.
+    pub(crate) fn clones(&self) -> usize {
+        Arc::strong_count(&self.0)
     }
 
     pub(crate) fn quic(&self) -> &quinn::Connection {

@@ -9,15 +9,20 @@ mod config;
 mod congestion;
 mod counters;
 mod inbound;
+mod pieces;
 mod server;
 mod socket;
 
 pub use counters::Rejection;
 pub use inbound::{Dispatch, InboundRequest};
 
+pub(crate) use congestion::{LargePackets, suits_large_packets};
+pub(crate) use pieces::DatagramSize;
+pub(crate) use socket::{pieces_of, quic_address};
+
 use crate::exchange::Traffic;
 use crate::gauge::Gauge;
-use crate::hello::Hello;
+use crate::hello::{self, Hello};
 use crate::identity::{Identity, PeerIdentity};
 use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Peers};
@@ -33,7 +38,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::membership::CertifiedSignature;
-use socket::SplittingSocket;
+use socket::PacketSocket;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
@@ -57,6 +62,9 @@ pub struct EndpointSettings {
     /// The maximum UDP payload to send and accept, in bytes. Larger packets are used only if both sides of a connection
     /// accept them.
     pub max_udp_payload: u16,
+    /// If true, bulk data travels in large packets that are cut into datagrams, wherever the peer and the path allow it. This
+    /// needs a `max_udp_payload` of at least 16,000.
+    pub large_packets: bool,
     /// The maximum number of incoming connections.
     pub connections_max: usize,
     /// The maximum number of incoming connections from clients.
@@ -74,13 +82,20 @@ impl Default for EndpointSettings {
         EndpointSettings {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             cluster: None,
-            max_udp_payload: 16_000,
+            max_udp_payload: pieces::PACKET_BYTES_MAX,
+            large_packets: true,
             connections_max: 16_384,
             client_connections_max: 3072,
             handshakes_max: 256,
             request_bytes_max: 64 * 1024 * 1024,
             build: Build::default(),
         }
+    }
+}
+
+impl EndpointSettings {
+    fn uses_large_packets(&self) -> bool {
+        self.large_packets && self.max_udp_payload >= pieces::PACKET_BYTES_MAX
     }
 }
 
@@ -114,7 +129,7 @@ pub(crate) struct Shared {
     settings: EndpointSettings,
     pub(crate) configs: QuicConfigs,
     rejections: RejectionCounters,
-    traffic: Arc<Traffic>,
+    pub(crate) socket: Arc<PacketSocket>,
     /// The number of open incoming connections, by the role of the peer.
     connections: [Gauge; Role::ALL.len()],
     hello: Mutex<Hello>,
@@ -187,32 +202,53 @@ impl Endpoint {
     /// # Errors
     /// [`BindError`] names the setting that cannot be used.
     pub fn bind(world: &World, identity: Identity, settings: EndpointSettings) -> Result<Endpoint, BindError> {
-        let configs = QuicConfigs::new(world, &identity, &settings)?;
-        let failed = |source| BindError::Socket { address: settings.listen, source };
-        let traffic = Arc::new(Traffic::default());
-        let socket =
-            Arc::new(BatchingSocket::new(world.network.bind(settings.listen).map_err(failed)?, world.scope.clone()));
-        let socket =
-            Arc::new(SplittingSocket { socket, packet_bytes_max: settings.max_udp_payload, traffic: traffic.clone() });
-        let runtime = Arc::new(world.scope.clone());
-        let config = configs.endpoint.clone();
-        let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).map_err(failed)?;
         let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
         let mut tasks = vec![world.scope.spawn(validator.clone().close_expired()).owned()];
         if let Some(store) = identity.store() {
             tasks.push(world.scope.spawn(renewal::follow(world.clone(), identity.clone(), store)).owned());
         }
+        Endpoint::open(world, identity, settings, validator, tasks)
+    }
+
+    /// Opens another socket with the same certificate, cluster and revocation list. Its tasks run in the scope of `world`, on the
+    /// current runtime. It must not outlive this endpoint, which keeps the certificate up to date.
+    ///
+    /// # Errors
+    /// The same as those of [`Endpoint::bind`].
+    pub fn sibling(&self, world: &World) -> Result<Endpoint, BindError> {
+        let Shared { identity, settings, validator, .. } = &*self.shared;
+        let mut settings = settings.clone();
+        settings.listen.set_port(0);
+        let sibling = Endpoint::open(world, identity.clone(), settings, validator.clone(), Vec::new())?;
+        self.cluster().inspect(|cluster| sibling.set_cluster(*cluster));
+        Ok(sibling)
+    }
+
+    fn open(
+        world: &World,
+        identity: Identity,
+        settings: EndpointSettings,
+        validator: Arc<PeerValidator>,
+        tasks: Vec<OwnedTask<()>>,
+    ) -> Result<Endpoint, BindError> {
+        let configs = QuicConfigs::new(world, &identity, &settings)?;
+        let failed = |source| BindError::Socket { address: settings.listen, source };
+        let socket = BatchingSocket::new(world.network.bind(settings.listen).map_err(failed)?, world.scope.clone());
+        let socket = Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(failed)?);
+        let (config, runtime) = (configs.endpoint.clone(), Arc::new(world.scope.clone()));
+        let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime).map_err(failed)?;
+        let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
         let shared = Arc::new(Shared {
             quinn,
             world: world.clone(),
-            hello: Mutex::new(Hello { build: settings.build, ..Hello::new(identity.peer()) }),
+            hello: Mutex::new(Hello { build: settings.build, features, ..Hello::new(identity.peer()) }),
             identity,
             validator,
             _tasks: tasks,
             settings,
             configs,
             rejections: RejectionCounters::default(),
-            traffic,
+            socket,
             connections: Default::default(),
             outdated: watch::Sender::new(false),
             newer_storage: Mutex::default(),
@@ -254,7 +290,7 @@ impl Endpoint {
     /// # Errors
     /// The error of the operating system if the socket's address cannot be read.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        self.shared.quinn.local_addr()
+        Ok(self.shared.socket.address)
     }
 
     /// Returns the role and name in the local certificate.
@@ -370,7 +406,13 @@ impl Endpoint {
     /// Returns the number of UDP payload bytes sent and received by the socket, including QUIC headers.
     #[must_use]
     pub fn traffic(&self) -> &Traffic {
-        &self.shared.traffic
+        &self.shared.socket.traffic
+    }
+
+    /// Returns the part of [`Endpoint::traffic`] that large packets have carried.
+    #[must_use]
+    pub fn large_packet_traffic(&self) -> &Traffic {
+        &self.shared.socket.large_traffic
     }
 
     /// Returns the number of open incoming connections from peers with this role.

@@ -57,6 +57,10 @@ pub enum CallError {
     /// The stream ended early or contained malformed data. The peer may have executed the request.
     #[error("the connection broke before the response was complete")]
     Broken,
+    /// The connection with large packets has ended, which is no fault of the peer. The peer may have executed the request. The
+    /// next one goes over the ordinary connection.
+    #[error("the path does not suit large packets")]
+    Rerouted,
 }
 
 impl CallError {
@@ -66,7 +70,7 @@ impl CallError {
         match self {
             CallError::Refused(refusal) => refusal.is_retryable(),
             CallError::Unreachable(reason) => !reason.is_lasting(),
-            CallError::TimedOut | CallError::Broken => true,
+            CallError::TimedOut | CallError::Broken | CallError::Rerouted => true,
         }
     }
 

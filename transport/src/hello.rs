@@ -14,6 +14,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::PROTOCOL_VERSIONS;
 use serde::{Deserialize, Serialize};
 
+/// In [`Hello::features`]: the sender joins the pieces of large packets.
+pub(crate) const LARGE_PACKETS: u64 = 1;
+
 /// The first message of each side on a connection. Newer builds append fields, which older builds ignore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
@@ -29,7 +32,7 @@ pub(crate) struct Hello {
     pub(crate) node: Option<NodeId>,
     /// The sender's incarnation (number of its process start) as a storage node. Absent before it has registered.
     pub(crate) incarnation: Option<Incarnation>,
-    /// Flags for optional protocol features. None is defined yet.
+    /// Flags for optional protocol features, such as [`LARGE_PACKETS`].
     pub(crate) features: u64,
     /// What the connection is used for: small messages or bulk data.
     pub(crate) class: ConnectionClass,

@@ -6,6 +6,7 @@
 //! Requests are never retried here: only the caller knows whether a retry is safe, and at which node.
 
 mod connect;
+mod large;
 mod slot;
 pub(crate) mod unreachable;
 
@@ -191,7 +192,7 @@ impl Peers {
             let time = limits.deadline.map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
             let (message_max, stopwatch) =
                 (frame::message_bytes_max(request.service), self.shared.world.scope.stopwatch());
-            let (connection, streams) = self.stream(&to, class, limits.silence, time).await?;
+            let (connection, streams) = self.stream(&to, class, limits, time).await?;
             let deadline_ms = u32::try_from(time.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX);
             let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
             let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
@@ -214,6 +215,13 @@ impl Peers {
         self.slots.map.lock().get(&(*to, ConnectionClass::Bulk))?.round_trip()
     }
 
+    /// Returns the shortest round-trip time that any open connection has seen, or zero if there is none.
+    #[must_use]
+    pub fn shortest_round_trip(&self) -> Duration {
+        let slots: Vec<_> = self.slots.map.lock().values().cloned().collect();
+        slots.iter().filter_map(|slot| Some(slot.open_connection()?.quic().min_rtt())).min().unwrap_or_default()
+    }
+
     /// Returns the size of the largest datagram that an open bulk connection can send now, in bytes.
     #[must_use]
     pub fn largest_datagram(&self) -> Option<u16> {
@@ -230,12 +238,12 @@ impl Peers {
     }
 
     /// Opens a new QUIC stream to a peer within `time`, and connects to the peer first if needed. With a limit for `silence`,
-    /// each of the two steps has that long instead.
+    /// each of the two steps has that long instead. A transfer gets the connection with large packets if there is one.
     async fn stream(
         &self,
         to: &Destination,
         class: ConnectionClass,
-        silence: Option<Duration>,
+        WaitLimits { deadline, silence, .. }: WaitLimits,
         time: Duration,
     ) -> Result<(PeerConnection, (quinn::SendStream, quinn::RecvStream)), CallError> {
         let (slot, scope) = (self.slot(to, class), &self.shared.world.scope);
@@ -250,6 +258,11 @@ impl Peers {
                 connected = scope.timeout(2 * allowance(self.longest_round_trip()), connecting).await;
             }
             let connection = connected.unwrap_or(Err(UnreachableReason::Silent))?;
+            if let Some(large) = deadline.is_none().then(|| slot.large_connection()).flatten()
+                && let Some(Ok(streams)) = large.quic().open_bi().now_or_never()
+            {
+                return Ok((large, streams));
+            }
             let opened = scope.timeout(left(stopwatch.elapsed()), connection.quic().open_bi()).await;
             match opened {
                 Err(_) => return Err(CallError::TimedOut),

@@ -7,6 +7,7 @@
 //! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
 //! - [`Lane`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
 //!   delays in simulation.
+//! - [`TaskThread`] runs async tasks on another core.
 //! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
 //!   accesses these.
 
@@ -14,11 +15,14 @@ mod lane;
 pub mod production;
 mod running_time;
 mod scope;
+mod thread;
+mod turns;
 
 pub use lane::{Delivery, Job, Lane, LaneQueue};
 pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
-use std::task::{Context, Poll, Waker};
+pub use thread::TaskThread;
+pub use turns::TaskStarter;
 
 use dfs_core::backoff;
 use dfs_core::time::WallTime;
@@ -26,6 +30,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 /// A machine's date and time. They may be wrong and may jump.
 pub trait WallClock: Send + Sync + 'static {

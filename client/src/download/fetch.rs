@@ -154,7 +154,7 @@ async fn race_once(
                 running.insert(replica.0, (Arc::clone(&progress), stop));
                 let reading = async move {
                     let begun = client.world.scope.stopwatch();
-                    let read = read_replica(client, target, location, replica, &progress).await;
+                    let read = read_replica(client, target, location, replica, progress).await;
                     (replica.0, read.map_err(|failure| failure.explained(&begun)))
                 };
                 reads.push(Abortable::new(Box::pin(reading), registration));
@@ -234,6 +234,7 @@ fn is_fault_of_node(failure: &TransferFailure) -> bool {
         TransferFailure::Call(CallError::Refused(refusal)) => {
             matches!(refusal, Refusal::Stopping | Refusal::StoreFailed | Refusal::Internal)
         }
+        TransferFailure::Call(CallError::Rerouted) => false,
         TransferFailure::Call(_) | TransferFailure::Stalled => true,
         _ => false,
     }

@@ -10,14 +10,16 @@ use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use crate::flow::PIECE_BYTES;
 use crate::hedging::ReadTiming;
+use crate::threads::SPREAD_BYTES_MIN;
 use bytes::{Bytes, BytesMut};
-use dfs_core::checksum::ChunkSums;
+use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::id::Role;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_transport::exchange::{CallError, TransferLimits};
 use dfs_transport::peers::Destination;
 use dfs_transport::world::{Scope, Stopwatch};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -71,61 +73,96 @@ pub(super) async fn read_replica(
     target: ReadTarget,
     location: &Location,
     (node, readable): Replica,
-    progress: &ReadProgress,
+    progress: Arc<ReadProgress>,
 ) -> Result<(Bytes, ReadTiming), TransferFailure> {
     let ReadableNode { address, token } = readable.ok_or(TransferFailure::NoAddress)?;
-    let stall = client.settings.stall_timeout;
     let blocks = target.blocks();
     let to = Destination { address, role: Role::Storage, node: Some(node) };
     let (chunk, epoch) = (location.chunk, location.epoch);
     let request = ReadChunk { chunk, epoch, offset: blocks.offset, length: blocks.length, token };
-    let (limits, queueing) = (TransferLimits { silence: stall, stall }, client.settings.operation_timeout);
-    let mut exchange = client.peers.open_transfer(&to, &request, limits, queueing).await?;
-    exchange.finish().await?;
-    let connection = exchange.connection().clone();
-    // A busy node sends keep-alives until it has time for the request. They do not count as progress, because another
-    // replica may be less busy.
-    let found = async {
+    let read = ReplicaRead { to, request, chunk_length: target.chunk_length, checksum: location.checksum, progress };
+    let (bytes, sums, timing) = if blocks.length < SPREAD_BYTES_MIN {
+        read.receive(client).await?
+    } else {
+        let spread = client.spread(blocks.length, move |client| Box::pin(read.receive(client)));
+        Box::pin(spread).await.unwrap_or(Err(TransferFailure::Stalled))?
+    };
+    let bytes = check_bytes(&client.world.scope, bytes, blocks.offset, sums).await?;
+    let from = (target.part.offset - blocks.offset) as usize;
+    Ok((bytes.slice(from..from + target.part.length as usize), timing))
+}
+
+/// The read of whole blocks from one replica.
+struct ReplicaRead {
+    to: Destination,
+    request: ReadChunk,
+    chunk_length: u32,
+    /// The checksum of the chunk in the metadata.
+    checksum: Digest,
+    progress: Arc<ReadProgress>,
+}
+
+impl ReplicaRead {
+    /// Returns the bytes, which are not verified yet, and the checksums that they must have.
+    async fn receive(self, client: &ClientContext) -> Result<(Bytes, ChunkSums, ReadTiming), TransferFailure> {
+        let mut may_repeat = true;
         loop {
-            if let ReadAnswer::Found(found) = exchange.receive_message().await? {
-                return Ok::<_, CallError>(found);
+            match self.receive_once(client).await {
+                Err(TransferFailure::Call(CallError::Rerouted)) if std::mem::take(&mut may_repeat) => {
+                    self.progress.moved()
+                }
+                outcome => return outcome,
             }
         }
-    };
-    let answer = tokio::select! {
-        biased;
-        found = found => found?,
-        () = connection.stalled(queueing) => return Err(TransferFailure::Stalled),
-    };
-    progress.moved();
-    let first_byte = progress.elapsed();
-    let sums = answer.sums;
-    let fits = sums.check_shape().is_ok()
-        && (sums.length, answer.offset, answer.length) == (target.chunk_length, blocks.offset, blocks.length)
-        && sums.checksum() == location.checksum;
-    if !fits {
-        return Err(TransferFailure::WrongBytes);
     }
-    exchange.expect_payload(u64::from(blocks.length));
-    let mut bytes = BytesMut::with_capacity(blocks.length as usize);
-    while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
-        bytes.extend_from_slice(&piece);
-        // One wait can deliver many packets. Reading the clock for each would cost more than copying it.
-        if !exchange.has_more() {
-            progress.moved();
-            progress.received.store(bytes.len() as u32, Ordering::Relaxed);
+
+    async fn receive_once(&self, client: &ClientContext) -> Result<(Bytes, ChunkSums, ReadTiming), TransferFailure> {
+        let (ReplicaRead { to, request, progress, .. }, stall) = (self, client.settings.stall_timeout);
+        let (limits, queueing) = (TransferLimits { silence: stall, stall }, client.settings.operation_timeout);
+        let mut exchange = client.peers.open_transfer(to, request, limits, queueing).await?;
+        exchange.finish().await?;
+        let connection = exchange.connection().clone();
+        // A busy node sends keep-alives until it has time for the request. They do not count as progress, because another
+        // replica may be less busy.
+        let found = async {
+            loop {
+                if let ReadAnswer::Found(found) = exchange.receive_message().await? {
+                    return Ok::<_, CallError>(found);
+                }
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            found = found => found?,
+            () = connection.stalled(queueing) => return Err(TransferFailure::Stalled),
+        };
+        progress.moved();
+        let first_byte = progress.elapsed();
+        let sums = answer.sums;
+        let fits = sums.check_shape().is_ok()
+            && (sums.length, answer.offset, answer.length) == (self.chunk_length, request.offset, request.length)
+            && sums.checksum() == self.checksum;
+        if !fits {
+            return Err(TransferFailure::WrongBytes);
         }
+        exchange.expect_payload(u64::from(request.length));
+        let mut bytes = BytesMut::with_capacity(request.length as usize);
+        while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
+            bytes.extend_from_slice(&piece);
+            // One wait can deliver many packets. Reading the clock for each would cost more than copying it.
+            if !exchange.has_more() {
+                progress.moved();
+                progress.received.store(bytes.len() as u32, Ordering::Relaxed);
+            }
+        }
+        let trailer: ReadTrailer = exchange.receive_message().await?;
+        if trailer.length != request.length {
+            return Err(TransferFailure::WrongBytes);
+        }
+        progress.arrived.store(true, Ordering::Relaxed);
+        let transfer = progress.elapsed().saturating_sub(first_byte);
+        Ok((bytes.freeze(), sums, ReadTiming { first_byte, transfer, bytes: request.length }))
     }
-    let trailer: ReadTrailer = exchange.receive_message().await?;
-    if trailer.length != blocks.length {
-        return Err(TransferFailure::WrongBytes);
-    }
-    progress.arrived.store(true, Ordering::Relaxed);
-    let transfer = progress.elapsed().saturating_sub(first_byte);
-    let bytes = check_bytes(&client.world.scope, bytes.freeze(), blocks.offset, sums).await?;
-    let from = (target.part.offset - blocks.offset) as usize;
-    let timing = ReadTiming { first_byte, transfer, bytes: blocks.length };
-    Ok((bytes.slice(from..from + target.part.length as usize), timing))
 }
 
 /// Returns `bytes` if they match the checksums of their 64 KiB blocks. `offset` is their position in the chunk.

@@ -32,8 +32,8 @@ impl Objects<'_> {
         match self.copy_shared(source, span, target.clone()).await? {
             Some(stored) => Ok(stored),
             None => {
-                let download = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
-                let upload = |target| StageRequest { parallel: PARALLEL, ..StageRequest::new(target) };
+                let download = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
+                let upload = |target| StageRequest { parallel: Some(PARALLEL), ..StageRequest::new(target) };
                 Box::pin(self.copy_bytes(source, span, target, &download, upload)).await
             }
         }

@@ -9,12 +9,13 @@ use dfs_core::id::ChunkIndex;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::unit::ChunkSize;
 use dfs_transport::world::Scope;
+use std::sync::Arc;
 
 /// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
 const HASH_INLINE_BYTES: usize = BLOCK_BYTES as usize;
 
-/// One chunk of the source of an upload. Dropping the chunk frees its memory reservation.
-#[derive(Debug)]
+/// One chunk of the source of an upload. Clones share the bytes. Dropping the last one frees their memory reservation.
+#[derive(Clone, Debug)]
 pub(super) struct Chunk {
     /// Index of the chunk in the file.
     pub(super) index: ChunkIndex,
@@ -22,7 +23,7 @@ pub(super) struct Chunk {
     pub(super) pieces: Vec<Bytes>,
     /// Checksums of the chunk's 64 KiB blocks.
     pub(super) sums: ChunkSums,
-    _memory: MemoryPermit,
+    _memory: Arc<MemoryPermit>,
 }
 
 /// Splits the source of one upload into chunks.
@@ -31,7 +32,7 @@ pub(super) struct Chunker<S> {
     source: S,
     scope: Scope,
     chunk_size: ChunkSize,
-    budget: MemoryBudget,
+    pub(super) budget: MemoryBudget,
     next: u64,
     given: u64,
     said: Option<u64>,
@@ -77,7 +78,7 @@ impl<S: Source> Chunker<S> {
         self.next += 1;
         let (pieces, sums) =
             if length <= HASH_INLINE_BYTES { hash(pieces) } else { self.scope.blocking(move || hash(pieces)).await? };
-        Ok(Some(Chunk { index, pieces, sums, _memory: memory }))
+        Ok(Some(Chunk { index, pieces, sums, _memory: Arc::new(memory) }))
     }
 
     /// Reads `wanted` bytes from the source, or fewer at the end of the source.

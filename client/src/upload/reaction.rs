@@ -34,7 +34,7 @@ impl Reaction {
                 | Refusal::TokenInvalid => Reaction::Replace { blamed: Vec::new() },
                 _ => Reaction::Replace { blamed: vec![primary] },
             },
-            TransferFailure::Suspended => Reaction::Retry,
+            TransferFailure::Suspended | TransferFailure::Call(CallError::Rerouted) => Reaction::Retry,
             TransferFailure::Conflict => Reaction::Replace { blamed: Vec::new() },
             TransferFailure::Call(_)
             | TransferFailure::Stalled
@@ -57,6 +57,7 @@ mod tests {
     fn a_busy_primary_is_retried_and_a_broken_one_is_replaced() {
         assert_eq!(to_refusal(Refusal::Overloaded), Reaction::Retry);
         assert_eq!(to_refusal(Refusal::WriteInProgress), Reaction::Retry);
+        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::Rerouted), NodeId(1)), Reaction::Retry);
         let elsewhere = Reaction::Replace { blamed: vec![NodeId(1)] };
         for refusal in [Refusal::StoreFull, Refusal::StoreFailed, Refusal::Stopping, Refusal::Internal] {
             assert_eq!(to_refusal(refusal), elsewhere);

@@ -2,7 +2,6 @@
 
 use crate::memory::TransferMemory;
 use crate::progress::Progress;
-use crate::settings::PARALLEL_DEFAULT;
 use crate::writer::Replace;
 use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
@@ -25,8 +24,9 @@ pub struct UploadRequest<'a> {
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
     /// Number of chunks to send at the same time, at most [`PARALLEL_MAX`](crate::settings::PARALLEL_MAX). If the chunks
-    /// are large, fewer are sent, so that they use at most 64 MiB of memory.
-    pub parallel: usize,
+    /// are large, fewer are sent, so that they use at most 64 MiB of memory. The default is
+    /// [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    pub parallel: Option<usize>,
     /// Whether to resume an interrupted upload of the same file.
     pub resume: Resume,
     /// Receives reports about the progress of the upload.
@@ -60,7 +60,7 @@ pub struct StageRequest<'a> {
     /// Number of copies of each chunk. `None` uses that of the target.
     pub replication: Option<u8>,
     /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
-    pub parallel: usize,
+    pub parallel: Option<usize>,
     /// A further limit on the memory for chunks, which other transfers can share.
     pub memory: Option<TransferMemory>,
     /// The modification time of the source file. Without it, the upload resumes no other one, and cannot be resumed.
@@ -80,7 +80,7 @@ impl StageRequest<'_> {
             size_hint: None,
             chunk_size: ChunkSize::default(),
             replication: None,
-            parallel: PARALLEL_DEFAULT,
+            parallel: None,
             memory: None,
             source_time: None,
             resume: Resume::Never,
@@ -112,7 +112,7 @@ impl UploadRequest<'_> {
             replication: None,
             attributes: attributes.into(),
             replace: Replace::Never,
-            parallel: PARALLEL_DEFAULT,
+            parallel: None,
             resume: Resume::Never,
             progress: &(),
         }

@@ -9,12 +9,12 @@ use super::staged::StagedUpload;
 use super::transfer;
 use super::{Reaction, StageRequest};
 use crate::context::ClientContext;
-use crate::error::{ClientError, Subject};
+use crate::error::ClientError;
 use crate::flow::Admission;
 use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
-use dfs_core::wire::metadata::{ChunkReport, GroupPlacement, PrepareBlob, SmallUpload, UploadedBytes};
+use dfs_core::wire::metadata::{ChunkReport, GroupPlacement, PrepareBlob, SmallUpload};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,14 +45,17 @@ pub(super) async fn stage(
     // The permit of the leader expires, so the chunk waits for its turn first.
     let admission = client.sending.admit(size).await;
     let began = Instant::now();
-    let prepared = match client.leader.ask(&prepare, Subject::Upload(&request.target)).await {
+    let (prepared, origin) = match client.prepare(prepare).await {
         Err(ClientError::Refused(Refusal::TooManyUploads)) => return Ok(None),
         prepared => prepared?,
     };
     let report = send(client, &prepared.placement, chunk, patience, admission).await;
+    if report.is_none() {
+        client.prepared.clear();
+    }
     let report = report.filter(|_| began.elapsed() <= TIME_MAX);
     let upload = report.map(|chunk| Box::new(SmallUpload { prepared, chunk_size, chunk }));
-    Ok(upload.map(|upload| StagedUpload(Some(UploadedBytes::Small(upload)))))
+    Ok(upload.map(|upload| StagedUpload(Some(origin(upload)))))
 }
 
 /// Sends the only chunk of a file once. Returns `None` if that fails.

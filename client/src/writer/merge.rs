@@ -250,12 +250,12 @@ pub(super) async fn stage_from_file(
         return Ok(StagedUpload::default());
     }
     let (reading, chunk_size) =
-        (DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() }, file.info.chunk_size);
+        (DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() }, file.info.chunk_size);
     let reader = FileReader::new(Arc::clone(client), file, GroupPage::default(), spans, &reading);
     let request = StageRequest {
         size_hint: Some(reader.remaining()),
         chunk_size,
-        parallel: PARALLEL,
+        parallel: Some(PARALLEL),
         ..StageRequest::new(target)
     };
     upload::stage(client, ReaderSource(reader), request).await.map_err(|error| match error {

@@ -64,10 +64,12 @@ impl CommitTries {
     pub(super) fn handle_refused(&mut self, commit: &Commit, error: &ClientError, before: ClusterTime) {
         let blob = commit.upload.as_ref().map(|upload| match upload {
             UploadedBytes::Open(upload) => upload.blob,
-            UploadedBytes::Small(upload) => upload.prepared.placement.blob.number,
+            UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => upload.prepared.placement.blob.number,
         });
         self.refused_at = if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
         match error {
+            // The target can get its old number of copies back.
+            ClientError::Refused(Refusal::PreparedForOtherTarget) => drop(self.undecided.insert(blob)),
             _ if error.needs_new_upload() && blob.is_some() => drop(self.undecided.remove(&blob)),
             // A file can get a name back, but never a revision.
             ClientError::Replaced { .. } if matches!(commit.target, CommitTarget::Inode(_)) => {}

@@ -188,7 +188,8 @@ async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     let file = client.overwrite(&earlier, 38 * CHUNK as u64, &vec![7; CHUNK][..]).await.unwrap();
     let mut expected = content(40 * CHUNK).to_vec();
     expected[..39 * CHUNK].fill(7);
-    let mut reader = client.download(&file, &DownloadRequest { parallel: 1, ..DownloadRequest::default() }).unwrap();
+    let mut reader =
+        client.download(&file, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() }).unwrap();
     let start = reader.next().await.unwrap().unwrap();
 
     cluster.metadata.with(|files| files.fill_with_extents(&file));

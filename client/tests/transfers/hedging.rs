@@ -79,7 +79,7 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_room() {
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
     cluster.set_fault(NodeId(3), Fault::Hangs);
-    let request = DownloadRequest { parallel: 1, ..DownloadRequest::default() };
+    let request = DownloadRequest { parallel: Some(1), ..DownloadRequest::default() };
     let file = client.tree().stat(named("file")).await.unwrap();
     let mut reader = client.download(&file, &request).unwrap();
     let mut bytes = reader.next().await.unwrap().unwrap().to_vec();

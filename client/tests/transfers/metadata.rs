@@ -305,7 +305,7 @@ impl State {
     fn commit(&mut self, key: RequestKey, commit: Commit) -> Result<Committed, Refusal> {
         let uploaded = match &commit.upload {
             None => None,
-            Some(UploadedBytes::Small(small)) => {
+            Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
                 let placement = small.prepared.placement.clone();
                 let (number, groups) = (placement.blob.number, BTreeMap::from([(GroupIndex(0), placement)]));
                 let mut blob = Blob { create: None, groups, chunks: BTreeMap::new() };

@@ -100,7 +100,7 @@ async fn a_slow_caller_is_not_overrun() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let file = upload(&client, "file", LENGTH).await.unwrap();
-    let request = DownloadRequest { parallel: 3, ..DownloadRequest::default() };
+    let request = DownloadRequest { parallel: Some(3), ..DownloadRequest::default() };
     let mut reader = client.download(&file, &request).unwrap();
     let (mut bytes, mut most) = (Vec::new(), 0);
     while let Some(piece) = reader.next().await.unwrap() {

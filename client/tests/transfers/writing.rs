@@ -174,7 +174,7 @@ async fn a_pipe_is_uploaded_in_bounded_memory() {
     let client = cluster.client();
     let (held, most) = (AtomicU64::new(0), AtomicU64::new(0));
     let length = 100 * CHUNK as u64 + 5;
-    let request = UploadRequest { parallel: 4, progress: &Durable(&held), ..request("file") };
+    let request = UploadRequest { parallel: Some(4), progress: &Durable(&held), ..request("file") };
     let info = client.upload(Endless(length, &held, &most), request).await.unwrap();
     assert_eq!(info.size, length);
     let most = most.load(Ordering::Relaxed);

@@ -72,6 +72,7 @@ impl Refusal {
             | Refusal::TrashFull
             | Refusal::TooManyExtents { .. }
             | Refusal::CopiesLost
+            | Refusal::PreparedForOtherTarget
             | Refusal::CopiesConfined => Passing,
             Refusal::WrongCluster
             | Refusal::NotPermitted

@@ -165,6 +165,7 @@ crate::requests! {
         138 diff_snapshots  DiffSnapshots            => DiffPage          [Client, Metadata] List;
         139 open_in_snapshot OpenInSnapshot          => OpenedEntry       [Client, Metadata] Lookup;
         140 list_in_snapshot ListInSnapshot          => EntryPage         [Client, Metadata] List;
+        141 prepare_blobs   PrepareBlobs             => Vec<PreparedBlob> [Client, Metadata, Gateway] Write;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -4,7 +4,7 @@ calls! {
     ListNodes, ClusterStatus, Once<MoveName>, ShowSettings, Once<ChangeSettings>, ResumeUpload, LocateUpload,
     ListLevel, ListUploads, NodeHistory, ShowTime, Once<AddMetadataNode>, Once<RemoveMetadataNode>, ForwardRequest,
     ServeForwarded, ReadBackup, Once<MakeDirectory>, Once<RemoveDirectory>, Once<MakeLink>, ListExtents,
-    ListDeleted, Once<DeleteFiles>, PrepareBlob, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
+    ListDeleted, Once<DeleteFiles>, PrepareBlob, PrepareBlobs, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
     Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
     DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
     FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,

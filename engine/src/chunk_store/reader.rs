@@ -7,16 +7,39 @@ use super::index::Location;
 use super::record::{Position, RecordKey, Trailer};
 use super::records::StoredRecords;
 use super::segment::Segment;
-use crate::disk::buffer::DiskBuffer;
+use crate::disk::buffer::{DIRECT_BYTES_MIN, DiskBuffer};
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
+use dfs_transport::lock::Mutex;
+use quick_cache::unsync::Cache;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Chunks of at most this many bytes are completely read when they are opened, which takes a single read from the disk.
 const SMALL_BYTES_MAX: u32 = BLOCK_BYTES;
+/// The number of pieces of chunks whose last read is remembered. That is up to 16 GiB, and needs 3 MB.
+const RECENT_READS_MAX: usize = 32 * 1024;
+
+/// The pieces of chunks that were read lately. A first read bypasses the page cache, which saves a copy. A further one fills it.
+pub struct RecentReads(Mutex<Cache<(RecordKey, u32), ()>>);
+
+impl Default for RecentReads {
+    fn default() -> RecentReads {
+        RecentReads(Mutex::new(Cache::new(RECENT_READS_MAX)))
+    }
+}
+
+impl RecentReads {
+    /// Records a read at the offset `from` of a chunk. Returns true if its piece was read lately.
+    fn is_repeated(&self, key: RecordKey, from: u32) -> bool {
+        let (mut pieces, piece) = (self.0.lock(), (key, from / DISK_PIECE_BYTES as u32));
+        let is_known = pieces.get(&piece).is_some();
+        pieces.insert(piece, ());
+        is_known
+    }
+}
 
 /// Reads one chunk from the chunk store.
 pub struct ChunkReader {
@@ -190,7 +213,9 @@ impl Record {
             StoreError::Damaged
         };
         let at = self.location.position.offset + u64::from(self.location.layout.payload_offset) + u64::from(from);
-        match self.segment.file.read_at(at, buffer) {
+        let file = &self.segment.file;
+        let is_once = buffer.len() >= DIRECT_BYTES_MIN && !stored.recent_reads.is_repeated(self.key, from);
+        match if is_once { file.read_once(at, buffer) } else { file.read_at(at, buffer) } {
             Ok(length) if length == buffer.len() => {}
             Ok(_) => return Err(damaged("its segment is too short")),
             Err(error) => return Err(unreadable(stored, &self.key, self.location.position, &error)),

@@ -7,6 +7,7 @@ use super::damaged::DamagedRecords;
 use super::health::StoreHealth;
 use super::holes::close_holes;
 use super::index::{ChunkIndex as RecordIndex, IndexedRecord, Location, Totals};
+use super::reader::RecentReads;
 use super::record::{Owner, Position, RecordKey};
 use super::recovery::Recovered;
 use super::segment::{Segment, Segments};
@@ -38,6 +39,7 @@ pub struct StoredRecords {
     pub damaged: DamagedRecords,
     pub claims: WriteClaims,
     pub reads: ReadCounters,
+    pub recent_reads: RecentReads,
     /// Only the flushes lane changes the totals.
     pub totals: Mutex<Totals>,
     /// Deleted records whose space could not be freed yet.
@@ -80,6 +82,7 @@ impl StoredRecords {
             damaged,
             claims: WriteClaims::default(),
             reads: ReadCounters::default(),
+            recent_reads: RecentReads::default(),
             totals: Mutex::new(totals),
             open_holes: Mutex::new(open_holes),
             may_have_empty_segments: AtomicBool::new(true),

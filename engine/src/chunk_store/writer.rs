@@ -14,14 +14,15 @@ use super::tail::Tail;
 use super::write_claims::WriteClaim;
 use super::{BeginWrite, StoreError};
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::checksum::{ChunkSums, PAIR_BYTES};
 use dfs_transport::lock::MutexGuard;
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+const _: () = assert!(dfs_core::limit::DISK_PIECE_BYTES.is_multiple_of(PAIR_BYTES));
 
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons the write.
 #[must_use = "dropping a writer abandons the write"]
@@ -141,7 +142,7 @@ impl ChunkWriter {
         self.write_and_inspect(&bytes, |_| {}).await
     }
 
-    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order. It gets one whole block at a time,
+    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order. It gets two whole blocks at a time,
     /// because the checksums of many small pieces take longer to compute.
     ///
     /// # Errors
@@ -156,15 +157,14 @@ impl ChunkWriter {
         if bytes.len() > (length - self.received) as usize {
             return Err(self.broken(StoreError::WrongLength));
         }
-        let block = BLOCK_BYTES as usize;
         while !bytes.is_empty() {
             let piece = self.piece.get_or_insert_with(|| Piece::new(&self.header, self.received));
-            let pending = self.received as usize % block;
-            let (part, rest) = bytes.split_at(bytes.len().min(block - pending));
+            let pending = self.received as usize % PAIR_BYTES;
+            let (part, rest) = bytes.split_at(bytes.len().min(PAIR_BYTES - pending));
             let start = piece.filled - pending;
             piece.add(part);
             self.received += part.len() as u32;
-            if piece.filled - start == block || self.received == length {
+            if piece.filled - start == PAIR_BYTES || self.received == length {
                 inspect(&piece.buffer[start..piece.filled]);
             }
             if let Some(full) = self.piece.take_if(|piece| piece.filled == piece.buffer.len()) {

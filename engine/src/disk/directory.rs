@@ -4,10 +4,10 @@
 //! an advisory lock on the file `LOCK`. The kernel releases the lock whenever the process ends.
 //!
 //! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page cache (direct IO) where the
-//! file system supports it. They take much less CPU time.
+//! file system supports it. They take much less CPU time. So do large reads of bytes that are needed once.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
-use super::{Disk, DiskFile, DiskLock, DiskSpace, read_full};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, is_unreadable, read_full};
 use dfs_core::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
@@ -139,7 +139,7 @@ impl Disk for DirectoryDisk {
 
 struct DirectoryFile {
     file: File,
-    /// The same file for direct IO, from the first large write on. `None` if the file system does not support it.
+    /// The same file for direct IO, from its first use on. `None` if the file system does not support it.
     direct: OnceLock<Option<File>>,
     /// True if reads update the access time, which may wait for the journal of the file system.
     updates_access_time: bool,
@@ -152,11 +152,19 @@ impl DirectoryFile {
         DirectoryFile { file, direct: OnceLock::new(), updates_access_time }
     }
 
-    fn direct(&self) -> Option<&File> {
+    /// Returns the file for direct IO, unless these bytes at this offset cannot use it.
+    fn direct(&self, offset: u64, bytes: &[u8]) -> Option<&File> {
+        let is_aligned = |number: u64| number.is_multiple_of(DIRECT_ALIGNMENT as u64);
+        if bytes.len() < DIRECT_BYTES_MIN
+            || ![offset, bytes.len() as u64, bytes.as_ptr().addr() as u64].into_iter().all(is_aligned)
+        {
+            return None;
+        }
         let open = || {
-            let flags = OFlags::DIRECT.bits().cast_signed();
+            let flags = OFlags::DIRECT | if self.updates_access_time { OFlags::empty() } else { OFlags::NOATIME };
             let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-            let direct = OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
+            let direct =
+                OpenOptions::new().read(true).write(true).custom_flags(flags.bits().cast_signed()).open(path).ok()?;
             // Reading ahead could bring parts into the page cache that are being written with direct IO.
             rustix::fs::fadvise(&self.file, 0, None, Advice::Random).ok()?;
             Some(direct)
@@ -170,6 +178,15 @@ impl DiskFile for DirectoryFile {
         read_full(offset, buffer, |offset, buffer| self.file.read_at(buffer, offset))
     }
 
+    fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.direct(offset, buffer).map(|direct| direct.read_at(buffer, offset)) {
+            Some(Ok(count)) if count == buffer.len() => Ok(count),
+            Some(Err(error)) if is_unreadable(&error) => Err(error),
+            // The file ends here, or this disk needs another alignment.
+            _ => self.read_at(offset, buffer),
+        }
+    }
+
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let (length, buffers) = (buffer.len(), &mut [IoSliceMut::new(buffer)]);
         !self.updates_access_time
@@ -177,11 +194,8 @@ impl DiskFile for DirectoryFile {
     }
 
     fn write_at(&self, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
-        let is_aligned = |number: u64| number.is_multiple_of(DIRECT_ALIGNMENT as u64);
         if let [piece] = pieces
-            && piece.len() >= DIRECT_BYTES_MIN
-            && [offset, piece.len() as u64, piece.as_ptr().addr() as u64].into_iter().all(is_aligned)
-            && let Some(direct) = self.direct()
+            && let Some(direct) = self.direct(offset, piece)
         {
             match direct.write_all_at(piece, offset) {
                 // This disk needs another alignment.
@@ -309,6 +323,8 @@ mod tests {
         let read = |offset: usize, length: usize| {
             let mut bytes = vec![0; length];
             assert_eq!(file.read_at(offset as u64, &mut bytes).unwrap(), length);
+            let mut once = super::super::buffer::DiskBuffer::new(length);
+            assert!(file.read_once(offset as u64, &mut once).unwrap() == length && *once == bytes);
             bytes
         };
         // The last one is in the page cache before it is written with direct IO.

@@ -80,9 +80,17 @@ struct MeteredFile {
     meter: Arc<DiskMeter>,
 }
 
+// A method with a default must be passed on too.
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for MeteredFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.meter.reads.time(|| self.file.read_at(offset, buffer))?;
+        self.meter.read_bytes.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+
+    fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.meter.reads.time(|| self.file.read_once(offset, buffer))?;
         self.meter.read_bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
     }

@@ -188,6 +188,21 @@ impl RaftHandle {
         self.local.read_local(read)
     }
 
+    /// Like [`RaftHandle::read_local`], for a few records. If they are all in memory, no other thread is needed.
+    ///
+    /// # Errors
+    /// The same as those of [`RaftHandle::read_local`].
+    pub fn look_up_local<T, E>(
+        &self,
+        read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
+    ) -> impl Future<Output = Result<T, Refusal>>
+    where
+        T: Send + 'static,
+        E: Into<MetadataError> + Send + 'static,
+    {
+        self.local.look_up(Box::new(move |view| erase(read(view)))).map(restore)
+    }
+
     /// Returns the next part of a backup, or the first part of a new one.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use super::member_view::{MemberView, SILENCE_MAX, votes};
 use super::network::RaftNetwork;
 use super::own_member::OwnMember;
 use super::participation::Participation;
-use super::query::{Query, Reading, erase, restore};
+use super::query::{Lookup, Query, Reading, erase, restore};
 use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
@@ -162,6 +162,15 @@ impl LocalMember {
         E: Into<MetadataError> + Send + 'static,
     {
         self.run_query(Box::new(move |view| erase(read(view)))).map(restore)
+    }
+
+    /// Reads a few records. If they are all in memory, no other thread is needed. It gets the state as it is at the first poll.
+    pub(super) async fn look_up(&self, lookup: Lookup) -> <Reading<'_> as Future>::Output {
+        let cached = lookup(&self.network.machine.view().cached());
+        match cached {
+            Err(MetadataError::State(_)) => self.run_query(Box::new(move |view| lookup(view))).await,
+            result => result.map_err(refusal_of),
+        }
     }
 
     /// Runs a query on another thread. It gets the state as it is at the first poll.

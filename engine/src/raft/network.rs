@@ -157,7 +157,7 @@ impl MemberClient {
 fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
     match error {
         CallError::Unreachable(_) | CallError::Refused(_) => RPCError::Unreachable(Unreachable::new(error)),
-        CallError::TimedOut | CallError::Broken => RPCError::Network(NetworkError::new(error)),
+        CallError::TimedOut | CallError::Broken | CallError::Rerouted => RPCError::Network(NetworkError::new(error)),
     }
 }
 

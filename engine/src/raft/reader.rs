@@ -8,14 +8,13 @@
 //! openraft sends heartbeats to all members (read index). No step depends on clocks.
 
 use super::StateView;
-use super::local_member::{LocalMember, not_leader, refusal_of};
+use super::local_member::{LocalMember, not_leader};
 use super::query::{Lookup, Query, Reading};
 use super::types::MemberId;
 use super::wire::ShowTerm;
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_SCANS_MAX;
-use dfs_core::meta::MetadataError;
 use dfs_core::refusal::Refusal;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -176,13 +175,7 @@ impl ConfirmedReader {
 
     /// Like [`ConfirmedReader::read`], for a few records. If they are all in memory, no other thread is needed.
     pub(super) fn look_up(self: &Arc<Self>, lookup: Lookup) -> Reading<'_> {
-        Box::pin(self.confirm(async move {
-            let cached = lookup(&self.local.network.machine.view().cached());
-            match cached {
-                Err(MetadataError::State(_)) => self.local.run_query(Box::new(move |view| lookup(view))).await,
-                result => result.map_err(refusal_of),
-            }
-        }))
+        Box::pin(self.confirm(self.local.look_up(lookup)))
     }
 
     /// Runs `reading` while a majority confirms this leader. `reading` must take its view only when it is polled.

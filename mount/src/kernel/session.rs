@@ -53,7 +53,7 @@ impl Mount {
         }
         let scope = world.scope.clone();
         let files = FileSystem::start(world, client, settings).await?;
-        let requests = KernelRequests::new(files.clone(), scope.clone());
+        let requests = KernelRequests::new(files.clone(), &scope);
         let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
         let unmounter = session.unmount_callable();
         files.connect(Arc::new(session.notifier()));
@@ -75,7 +75,7 @@ impl Mount {
     /// Returns what is not stored yet.
     #[must_use]
     pub fn status(&self) -> MountStatus {
-        self.files.status()
+        self.scope.in_turn(|| self.files.status())
     }
 
     /// Unmounts the directory, also if it is in use, and stores what programs have written until now.
@@ -87,7 +87,8 @@ impl Mount {
         if let Ok(Err(error)) = scope.blocking(move || unmounter.unmount()).await {
             tracing::warn!(%error, "could not unmount");
         }
-        match files.store_all().await {
+        let (stored, pending) = (files.clone(), scope.in_turn(|| files.status()).unstored_files);
+        match scope.spawn(async move { stored.store_all().await }).owned().await.unwrap_or(pending) {
             0 => Ok(()),
             files => Err(MountError::NotStored { files }),
         }

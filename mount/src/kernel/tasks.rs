@@ -4,35 +4,32 @@ use super::interrupt::InterruptTable;
 use super::process::ProcessCache;
 use super::reply::Reply;
 use crate::{Caller, FileSystem, HandleNumber, LockRequest, signal};
-use dfs_transport::world::Scope;
+use dfs_transport::world::{Scope, TaskStarter};
 use fuser::{ReplyEmpty, Request};
 use rustix::io::Errno;
 use std::sync::{Arc, Once};
-use tokio::runtime::Handle;
 
 const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes locks; if it loses one, only the descriptor with \
     that lock fails, and its other changes go on; run the mount in the namespace of the host to fence whole processes";
 
 pub struct KernelRequests {
     pub(super) files: FileSystem,
-    scope: Scope,
-    runtime: Handle,
+    tasks: TaskStarter,
     pub(super) processes: Arc<ProcessCache>,
     pub(super) interrupts: InterruptTable,
     has_warned: Once,
 }
 
 impl KernelRequests {
-    pub fn new(files: FileSystem, scope: Scope) -> KernelRequests {
+    pub fn new(files: FileSystem, scope: &Scope) -> KernelRequests {
         let (processes, interrupts) = (Arc::new(ProcessCache::default()), InterruptTable::default());
         files.connect_processes(processes.clone());
-        KernelRequests { files, scope, runtime: Handle::current(), processes, interrupts, has_warned: Once::new() }
+        KernelRequests { files, tasks: scope.starter(), processes, interrupts, has_warned: Once::new() }
     }
 
     /// Starts a task. Tasks start in the order of the requests.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let _runtime = self.runtime.enter();
-        self.scope.spawn(task);
+        self.tasks.start(Box::pin(task));
     }
 
     /// Runs an operation until it ends or its program is interrupted, and replies.

@@ -37,6 +37,19 @@ pub struct KnownRoom {
     pub expires: Instant,
 }
 
+/// Saves files that are created one after the other in a directory a round trip each: their lookups also ask for the room.
+///
+/// The kernel locks a directory from the lookup of a new name until its creation. So that room is no older than the `open`.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum CreationRun {
+    #[default]
+    None,
+    /// A file was created at this time, and no name was looked up since.
+    Created(Instant),
+    /// The last lookup has found plenty of room.
+    Asked(KnownRoom),
+}
+
 fn add(sum: &mut QuotaAmount, more: QuotaAmount) {
     *sum = QuotaAmount { bytes: sum.bytes + more.bytes, files: sum.files + more.files };
 }

@@ -6,7 +6,7 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{Author, Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
+use crate::state::{Author, CreationRun, Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
 use dfs_client::{InodeId, Right, Rights};
 use dfs_core::id::History;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
@@ -155,7 +155,12 @@ impl Volume {
         let inode = self.live.create(state);
         self.live.names.lock().insert(name, id, now);
         parent.state.lock().handle_local_entry(attributes.modified, now);
-        Ok(OpenFile::new(&inode, flags | O_CREAT, self.client.history()))
+        let file = OpenFile::new(&inode, flags | O_CREAT, self.client.history());
+        let last = std::mem::replace(&mut parent.state.lock().creation, CreationRun::Created(now));
+        if let CreationRun::Asked(room) = last {
+            inode.state.lock().room = Some(room);
+        }
+        Ok(file)
     }
 
     /// Creates a file without a name: `O_TMPFILE`. The cluster gets it when it is linked, or when memory runs short.

@@ -67,6 +67,7 @@ impl Volume {
     pub async fn look_up(&self, parent: &Inode, name: &OsStr, thread: u32) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
         self.walks.lock().handle_lookup(thread, parent.id);
+        let creation = std::mem::take(&mut parent.state.lock().creation);
         if let Some(known) = self.new_file(&name).or_else(|| self.guess(&name, thread)) {
             return Ok(known);
         }
@@ -76,7 +77,8 @@ impl Volume {
         }
         let asked = Instant::now();
         let was_gone = parent.state.lock().awaits_return();
-        let found = match self.find(&name).await {
+        let (found, ()) = tokio::join!(biased; self.find(&name), self.prepare_creation(parent, creation));
+        let found = match found {
             Err(Errno::STALE) if parent.state.lock().handle_missing(asked) && was_gone => Err(Errno::NOENT),
             found => found,
         }?;

@@ -4,8 +4,8 @@ use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
-use crate::limit::{METADATA_FULL_TIME, ROOM_WAIT_MAX, SPACE_CHECK_INTERVAL};
-use crate::state::{InodeState, KnownRoom, Life, Naming, is_scarce};
+use crate::limit::{CACHE_TIME, METADATA_FULL_TIME, ROOM_WAIT_MAX, SPACE_CHECK_INTERVAL};
+use crate::state::{CreationRun, InodeState, KnownRoom, Life, Naming, is_scarce};
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space, UploadTarget};
@@ -55,16 +55,28 @@ impl Volume {
         if earlier.is_empty() { Ok(()) } else { self.update_room(inode).await }
     }
 
+    /// Asks for the room in a directory if the lookup that runs now is probably that of the next new file.
+    pub(super) async fn prepare_creation(&self, directory: &Inode, last: CreationRun) {
+        let asked = Instant::now();
+        if matches!(last, CreationRun::Created(time) if asked < time + CACHE_TIME)
+            && Box::pin(self.update_room(directory)).await.is_ok()
+        {
+            let mut state = directory.state.lock();
+            state.creation =
+                state.room.filter(|room| !is_scarce(room.free)).map_or(CreationRun::None, CreationRun::Asked);
+        }
+    }
+
     /// Stores a file that was just created in `directory` if a quota may have no room for it.
     pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
         let room = self.room_in(directory).await?;
         let lock = inode.lock().await;
         let has_room = {
             let mut state = inode.state.lock();
-            state.room = room;
+            let own = std::mem::replace(&mut state.room, room);
             let has_room = state.has_room(0, &self.room);
             state.take_room(&self.room);
-            state.room = None;
+            state.room = own;
             has_room
         };
         if has_room { Ok(()) } else { self.store_early(inode, lock).await.map(drop) }

@@ -3,7 +3,7 @@
 use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
-use crate::limit::PARALLEL;
+use crate::limit::{PARALLEL, PARALLEL_FIRST};
 use crate::part_source::{BaseReader, PartSource};
 use crate::state::{InodeState, Life, Naming, StoreProgress};
 use bytes::Bytes;
@@ -127,21 +127,22 @@ impl Volume {
     pub(super) fn start_stream(self: &Arc<Self>, inode: &Arc<Inode>, offset: u64) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan_stream(offset)?;
-        let permit = Arc::clone(&self.memory.streams).try_acquire_owned().ok()?;
+        let reserve = |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(parallel as u32 + 2).ok();
+        let (parallel, permit) = [PARALLEL_FIRST, PARALLEL].into_iter().find_map(|it| Some((it, reserve(it)?)))?;
         let (writes, received) = mpsc::channel(4);
         let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
         state.pending.dirty.stream();
         let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
         let task = self.world.scope.spawn(async move {
             let _permit = permit;
-            volume.stage(&inode, source, PARALLEL).await
+            volume.stage(&inode, source, parallel).await
         });
         Some(UploadStream { writes, task: task.owned() })
     }
 
     async fn stage(&self, inode: &Inode, source: PartSource, parallel: usize) -> Result<StagedUpload, StoreError> {
         let target = inode.state.lock().upload_target();
-        let request = StageRequest { parallel, ..StageRequest::new(target) };
+        let request = StageRequest { parallel: Some(parallel), ..StageRequest::new(target) };
         self.unless_full(inode, Box::pin(self.client.stage(source, request))).await
     }
 }

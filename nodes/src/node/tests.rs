@@ -85,6 +85,7 @@ impl TestCluster {
             key: "unused".into(),
             cache: CACHE_DEFAULT,
             max_udp_payload: 6500,
+            large_packets: true,
             metrics_listen: MetricsListen::Off,
             log_level: LogFilter::default(),
             log_format: LogFormat::default(),

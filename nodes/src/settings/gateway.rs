@@ -38,6 +38,8 @@ pub struct GatewaySettings {
     pub options: GatewayOptions,
     /// The maximum UDP payload to try, in bytes.
     pub max_udp_payload: u16,
+    /// True if chunks travel in large packets.
+    pub large_packets: bool,
     /// Where Prometheus can read the metrics, if anywhere.
     pub metrics_listen: Option<SocketAddr>,
     /// Which events are logged, such as `info`.
@@ -75,6 +77,7 @@ impl GatewaySettings {
             threads: layers.optional("threads", |value| value.parse().filter(|threads| THREADS.contains(threads)))?,
             options: options(&layers)?,
             max_udp_payload: layers.max_udp_payload()?,
+            large_packets: layers.large_packets()?,
             metrics_listen: match layers.metrics_listen()? {
                 MetricsListen::At(address) => Some(address),
                 // S3 has the TCP port that other nodes use by default.

@@ -41,7 +41,8 @@ impl CheckedUser<'_> {
                 Err(error) => return self.found(Err(error)),
             };
             let mut checker = self.content(&info)?.1.checker();
-            let mut reader = client.download(&info, &DownloadRequest { parallel: 1, ..DownloadRequest::default() })?;
+            let mut reader =
+                client.download(&info, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() })?;
             if let Some(first) = reader.next().await? {
                 checker.check(&first);
             }

@@ -42,6 +42,8 @@ pub struct User {
     machine: Machine,
     world: World,
     client: Client,
+    identity: Identity,
+    seeds: Vec<SocketAddr>,
     /// Connections for calls to a specific node. The normal client would choose the node itself.
     peers: Peers,
     /// Sends requests to the metadata leader as they are, without the checks of the normal client.
@@ -53,10 +55,16 @@ impl User {
         let world = machine.boot().world;
         let client = Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
         let listen = machine.socket_address(0);
-        let endpoint = Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() })?;
+        let endpoint =
+            Endpoint::bind(&world, identity.clone(), EndpointSettings { listen, ..EndpointSettings::default() })?;
         let peers = endpoint.peers();
-        let leader = MetadataLeader::new(endpoint, seeds.into_iter().map(Into::into).collect(), PATIENCE);
-        Ok(User { machine, world, client, peers, leader })
+        let leader = MetadataLeader::new(endpoint, seeds.iter().copied().map(Into::into).collect(), PATIENCE);
+        Ok(User { machine, world, client, identity, seeds, peers, leader })
+    }
+
+    /// Returns another client on the user's machine.
+    pub fn new_client(&self, settings: ClientSettings) -> Result<Client, AnyError> {
+        Ok(Client::new(&self.world, self.identity.clone(), self.seeds.clone(), settings)?)
     }
 
     pub fn world(&self) -> &World {

@@ -30,6 +30,8 @@ pub struct Link {
     pub duplicate_ppm: u32,
     /// How many packets are delayed so that later ones overtake them, in parts per million.
     pub reorder_ppm: u32,
+    /// If true, a firewall drops the pieces of large packets.
+    pub passes_only_quic: bool,
 }
 
 impl Default for Link {
@@ -43,6 +45,7 @@ impl Default for Link {
             loss_ppm: 0,
             duplicate_ppm: 0,
             reorder_ppm: 0,
+            passes_only_quic: false,
         }
     }
 }
@@ -51,6 +54,11 @@ impl Link {
     /// Returns a link that sometimes loses, duplicates and reorders packets.
     pub fn lossy() -> Link {
         Link { loss_ppm: 10_000, duplicate_ppm: 2_000, reorder_ppm: 1_000, ..Link::default() }
+    }
+
+    /// Returns a link that loses and reorders so few packets that large ones are used.
+    pub fn nearly_clean() -> Link {
+        Link { loss_ppm: 200, duplicate_ppm: 2_000, reorder_ppm: 200, ..Link::default() }
     }
 
     /// Returns a slow long-distance link without faults.

@@ -33,11 +33,6 @@ impl Stage<'_> {
         self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, kilobits)).await
     }
 
-    /// Gives each of these nodes a link that loses no packets, until all faults are undone.
-    pub async fn lossless_link(&self, nodes: Nodes) {
-        self.change("end the loss of packets at", nodes, async |cluster, node| cluster.lossless_link(node)).await;
-    }
-
     /// Lets these nodes run only for a tenth of each `period`, until all faults are undone.
     pub async fn starve(&self, nodes: Nodes, period: Duration) {
         self.change("starve", nodes, async |cluster, node| cluster.starve(node, period)).await;

@@ -2,6 +2,7 @@
 
 use super::{Stage, Story, kib, mib, milliseconds, seconds, story};
 use crate::fault::FaultKind::{Crash, Pause, SlowSync};
+use crate::network::Link;
 use crate::stage::Nodes::{AllMetadata, AllStorage, Holder, NonHolder, Storage, User};
 
 pub(super) fn all() -> Vec<Story> {
@@ -95,7 +96,7 @@ async fn full_datagrams(stage: &Stage<'_>) {
 
 async fn starved_node(stage: &Stage<'_>) {
     // The node sends one keep-alive per period. If that is lost, it is silent for so long that it is rightly replaced.
-    stage.lossless_link(Storage(1)).await;
+    stage.set_link(Storage(1), Link::default()).await;
     stage.starve(Storage(1), milliseconds(500)).await;
     stage.upload_many("up", 4, mib(4)).await;
     stage.expect_settled("up", 0).await;

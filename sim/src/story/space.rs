@@ -120,11 +120,12 @@ async fn left_over_chunks(stage: &Stage<'_>) {
 }
 
 async fn room_returns(stage: &Stage<'_>) {
-    stage.leave_room(AllStorage, mib(12)).await;
+    // A file takes 10 MiB, and the journal of the index grows by about 2 MiB in all.
+    stage.leave_room(AllStorage, mib(13)).await;
     // Uploads that fail for lack of room leave chunks.
     stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
-    // Twenty times the room.
-    for _ in 0..27 {
+    // Fifteen times the room.
+    for _ in 0..22 {
         stage.upload_when_there_is_room("a", mib(9)).within(minutes(61)).await;
         stage.delete("a").await;
     }

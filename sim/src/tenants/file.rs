@@ -12,6 +12,7 @@ use dfs_client::{DownloadRequest, StageRequest};
 use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::Right::{Read, Write};
+use dfs_core::wire::metadata::UploadedBytes;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, DeleteFile, Expect, FileAttributes, FileInfo, FilePath, FileTarget, MakeLink, MoveName, Once,
     UploadTarget,
@@ -63,8 +64,11 @@ impl Tenant<'_> {
         let (request, began) = (StageRequest::new(UploadTarget::Create(self.path(announced, upload))), Instant::now());
         let staging = Box::pin(self.user.client().stage(content.source(), request));
         let Ok(Ok(staged)) = timeout(TRANSFER_TIMEOUT, staging).await else { return Ok(()) };
-        self.require(began, &[Subject::Room(announced).with(Write)])?;
         let commit = Commit::<()>::whole(target, Expect::Absent, content.length).with_upload(staged.into_bytes());
+        // An earlier file has got such a blob with its own rights.
+        if !commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
+            self.require(began, &[Subject::Room(announced).with(Write)])?;
+        }
         if let Ok(committed) = self.change(commit, &[Subject::Room(room).with(Write)]).await? {
             self.all.files.borrow_mut().push(StoredFile { number, info: committed.file, content });
         }

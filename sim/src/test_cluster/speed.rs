@@ -16,16 +16,15 @@ impl TestCluster {
     /// # Errors
     /// The node or user does not exist.
     pub fn narrow_link(&self, node: NodeName, kilobits: u64) -> Verdict {
-        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::narrow(kilobits)));
-        Ok(())
+        self.set_link(node, Link::narrow(kilobits))
     }
 
-    /// Gives a node or a user a fast link that loses no packets.
+    /// Gives a node or a user this link.
     ///
     /// # Errors
     /// The node or user does not exist.
-    pub fn lossless_link(&self, node: NodeName) -> Verdict {
-        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::default()));
+    pub fn set_link(&self, node: NodeName, link: Link) -> Verdict {
+        self.network.set_links_of(self.address_and_process(node)?.0, Some(link));
         Ok(())
     }
 

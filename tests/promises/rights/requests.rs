@@ -230,6 +230,13 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
             case(by, PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 }),
             case(
                 by,
+                PrepareBlobs {
+                    first: PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 },
+                    more: 2,
+                },
+            ),
+            case(
+                by,
                 ResumeUpload {
                     nonce: nonce(),
                     target: upload,

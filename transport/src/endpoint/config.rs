@@ -4,7 +4,7 @@
 //! chooses the idle timeout: the other side does not know the connection's class yet, and QUIC uses the shorter timeout
 //! of the two sides.
 
-use super::congestion::ShortQueues;
+use super::congestion::{LargePackets, ShortQueues};
 use super::{BindError, EndpointSettings};
 use crate::identity::Identity;
 use crate::peers::ConnectionClass;
@@ -20,6 +20,7 @@ use quinn::{
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of bytes that a peer may send on one stream before the receiver reads them.
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
@@ -27,6 +28,12 @@ const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The maximum number of unacknowledged bytes on one connection. The buffers of the UDP socket hold more than that.
 const SEND_WINDOW_BYTES: u64 = 3 * 1024 * 1024;
+/// A connection for bulk data gets larger windows if it needs them for this many bytes per second at its round trip.
+const WINDOW_BYTES_PER_SECOND: f64 = 160.0 * 1024.0 * 1024.0;
+/// The maximum number of bytes by which the windows of one connection grow.
+const GROWTH_BYTES_MAX: u64 = 13 * 1024 * 1024;
+/// The same for all connections of an endpoint together.
+const ALL_GROWTH_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of concurrent requests on a connection for small messages.
 const CONTROL_STREAMS_MAX: u32 = 512;
 /// The maximum number of concurrent requests on a connection for bulk data.
@@ -52,6 +59,8 @@ pub(crate) struct QuicConfigs {
     world: World,
     role: Role,
     max_udp_payload: u16,
+    /// One permit for each byte by which windows may still grow.
+    window_growth: Arc<Semaphore>,
 }
 
 impl QuicConfigs {
@@ -87,11 +96,12 @@ impl QuicConfigs {
         let mut client = ClientConfig::new(Arc::new(crypto));
         client.token_store(Arc::new(NoneTokenStore));
         let (world, role, max_udp_payload) = (world.clone(), identity.peer().role, settings.max_udp_payload);
-        Ok(QuicConfigs { endpoint, server, client, world, role, max_udp_payload })
+        let window_growth = Arc::new(Semaphore::new(ALL_GROWTH_BYTES_MAX));
+        Ok(QuicConfigs { endpoint, server, client, world, role, max_udp_payload, window_growth })
     }
 
     /// Returns the configuration for an outgoing connection of this class.
-    pub(crate) fn client(&self, class: ConnectionClass, peer: SocketAddr) -> ClientConfig {
+    pub(crate) fn client(&self, class: ConnectionClass, peer: SocketAddr, large: Option<LargePackets>) -> ClientConfig {
         let (idle_ms, keep_alive_ms) = match (class, self.role) {
             (ConnectionClass::Control, Role::Storage) => (STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS),
             (ConnectionClass::Control, _) => (CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS),
@@ -100,27 +110,58 @@ impl QuicConfigs {
         };
         let mut config = self.client.clone();
         // Only the side that opened a connection may open streams on it.
-        config.transport_config(Arc::new(transport(
-            &self.world,
-            self.payload_max(peer),
-            idle_ms,
-            Some(keep_alive_ms),
-            0,
-        )));
+        config.transport_config(Arc::new(self.transport((peer, large), idle_ms, Some(keep_alive_ms), 0)));
         config
     }
 
     /// Returns the configuration for an incoming connection.
-    pub(super) fn server_for(&self, peer: SocketAddr) -> Arc<ServerConfig> {
+    pub(super) fn server_for(&self, peer: SocketAddr, large: Option<LargePackets>) -> Arc<ServerConfig> {
         let mut config = self.server.clone();
-        config.transport_config(Arc::new(transport(
-            &self.world,
-            self.payload_max(peer),
-            BULK_IDLE_MS,
-            None,
-            NEW_STREAMS_MAX,
-        )));
+        config.transport_config(Arc::new(self.transport((peer, large), BULK_IDLE_MS, None, NEW_STREAMS_MAX)));
         Arc::new(config)
+    }
+
+    /// Enlarges the windows of a connection for its round trip, as far as the endpoint has memory. The connection must keep the
+    /// result.
+    pub(crate) fn grow_windows(&self, connection: &quinn::Connection) -> Option<OwnedSemaphorePermit> {
+        let needed = (WINDOW_BYTES_PER_SECOND * connection.min_rtt().as_secs_f64()) as u64;
+        let available = GROWTH_BYTES_MAX.min(self.window_growth.available_permits() as u64);
+        let growth = needed.checked_sub(SEND_WINDOW_BYTES)?.min(available) as u32;
+        let permit = self.window_growth.clone().try_acquire_many_owned(growth).ok()?;
+        connection.set_send_window(SEND_WINDOW_BYTES + u64::from(growth));
+        connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES + growth));
+        Some(permit)
+    }
+
+    fn transport(
+        &self,
+        (peer, large): (SocketAddr, Option<LargePackets>),
+        idle_ms: u64,
+        keep_alive_ms: Option<u64>,
+        streams_max: u32,
+    ) -> TransportConfig {
+        let idle = IdleTimeout::try_from(Duration::from_millis(idle_ms)).expect("QUIC allows timeouts of this length");
+        let mut config = TransportConfig::default();
+        if let Some(packet_bytes) = large.as_ref().map(|large| large.datagrams.packet_bytes()) {
+            config.initial_mtu(packet_bytes).min_mtu(packet_bytes).mtu_discovery_config(None);
+        } else {
+            let mut discovery = MtuDiscoveryConfig::default();
+            discovery.upper_bound(self.payload_max(peer)).minimum_change(MTU_STEP_MIN);
+            config.mtu_discovery_config(Some(discovery));
+        }
+        config
+            .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
+            .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
+            .send_window(SEND_WINDOW_BYTES)
+            .max_concurrent_bidi_streams(VarInt::from_u32(streams_max))
+            .max_concurrent_uni_streams(VarInt::from_u32(0))
+            .datagram_receive_buffer_size(None)
+            .max_idle_timeout(Some(idle))
+            .keep_alive_interval(keep_alive_ms.map(Duration::from_millis))
+            .initial_rtt(INITIAL_RTT)
+            .congestion_controller_factory(Arc::new(ShortQueues(self.world.scope.clone(), large)))
+            .allow_spin(false);
+        config
     }
 
     /// Returns the largest UDP payload to try with a peer. Each size that is too large would cost three lost probes.
@@ -138,33 +179,6 @@ pub(super) fn streams_max(class: ConnectionClass) -> VarInt {
         ConnectionClass::Control => VarInt::from_u32(CONTROL_STREAMS_MAX),
         ConnectionClass::Bulk => VarInt::from_u32(BULK_STREAMS_MAX),
     }
-}
-
-fn transport(
-    world: &World,
-    payload_max: u16,
-    idle_ms: u64,
-    keep_alive_ms: Option<u64>,
-    streams_max: u32,
-) -> TransportConfig {
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(payload_max).minimum_change(MTU_STEP_MIN);
-    let idle = IdleTimeout::try_from(Duration::from_millis(idle_ms)).expect("QUIC allows timeouts of this length");
-    let mut config = TransportConfig::default();
-    config
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
-        .send_window(SEND_WINDOW_BYTES)
-        .max_concurrent_bidi_streams(VarInt::from_u32(streams_max))
-        .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .datagram_receive_buffer_size(None)
-        .max_idle_timeout(Some(idle))
-        .keep_alive_interval(keep_alive_ms.map(Duration::from_millis))
-        .initial_rtt(INITIAL_RTT)
-        .congestion_controller_factory(Arc::new(ShortQueues(world.scope.clone())))
-        .mtu_discovery_config(Some(discovery))
-        .allow_spin(false);
-    config
 }
 
 /// Creates random connection ids. A packet with an unknown id may belong to an earlier process of this node. Such

@@ -4,11 +4,13 @@
 //! and the time of each step. Input that is malformed or beyond a limit is refused and counted. It can close only its
 //! own connection.
 
-use super::Shared;
 use super::config::streams_max;
+use super::congestion::{LargePackets, suits_large_packets};
 use super::counters::Rejection;
 use super::inbound::{Dispatch, InboundRequest};
-use crate::connection::PeerConnection;
+use super::socket::pieces_of;
+use super::{EndpointSettings, Shared};
+use crate::connection::{PeerConnection, WeakConnection};
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
@@ -23,7 +25,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::Service;
 use quinn::{ConnectionError, Incoming};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +49,19 @@ struct ServerLimits {
     /// The address from which each node has connected last. The last quarter of `handshakes` is kept for these addresses.
     nodes: Mutex<BTreeMap<PeerIdentity, IpAddr>>,
     request_bytes: Arc<Semaphore>,
+    /// The ordinary connections beside which the peer at this address may open one with large packets.
+    announced: Mutex<BTreeMap<SocketAddr, WeakConnection>>,
+}
+
+impl ServerLimits {
+    /// Returns the ordinary connection of a peer that has announced large packets, if the path to it suits them. They only save
+    /// CPU time, so they get none of the second half of the connections.
+    fn admit_large_packets(&self, address: SocketAddr, settings: &EndpointSettings) -> Option<PeerConnection> {
+        let has_room = self.connections.available_permits() > settings.connections_max / 2
+            && self.clients.available_permits() > settings.client_connections_max / 2;
+        let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade);
+        ordinary.filter(|ordinary| has_room && suits_large_packets(ordinary.quic()))
+    }
 }
 
 /// The data of one incoming connection, which all its streams share.
@@ -72,27 +87,40 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         client_shares: ClientShares::new(settings.client_connections_max - settings.client_connections_max / 4),
         nodes: Mutex::default(),
         request_bytes: semaphore(settings.request_bytes_max),
+        announced: Mutex::default(),
     });
     while let Some(incoming) = shared.quinn.accept().await {
         let (free, quarter) = (limits.handshakes.available_permits(), settings.handshakes_max / 4);
-        if free + quarter <= settings.handshakes_max && !incoming.remote_address_validated() {
+        let (address, is_busy) =
+            (shared.socket.peer_address(incoming.remote_address()), free + quarter <= settings.handshakes_max);
+        let large = match pieces_of(incoming.remote_address()) {
+            None => None,
+            Some(datagrams) => match limits.admit_large_packets(address, settings).filter(|_| !is_busy) {
+                Some(ordinary) => Some(LargePackets::beside(ordinary.quic(), datagrams)),
+                None => {
+                    incoming.refuse();
+                    continue;
+                }
+            },
+        };
+        if is_busy && !incoming.remote_address_validated() {
             // The peer has to show first that it receives packets (RFC 9000, section 8.1.2). This needs no memory here.
             let _ = incoming.retry();
             continue;
         }
-        let is_welcome = free > quarter || limits.nodes.lock().values().any(|ip| *ip == incoming.remote_address().ip());
+        let is_welcome = free > quarter || limits.nodes.lock().values().any(|ip| *ip == address.ip());
         let handshake = limits.handshakes.clone().try_acquire_owned().ok().filter(|_| is_welcome);
         let connection = limits.connections.clone().try_acquire_owned();
         let (Some(handshake), Ok(connection)) = (handshake, connection) else {
             shared.rejections.add(Rejection::Connection);
-            tracing::debug!(peer = %incoming.remote_address(), "refused a connection: too many connections");
+            tracing::debug!(peer = %address, "refused a connection: too many connections");
             incoming.refuse();
             continue;
         };
         let (shared, limits, dispatch) = (shared.clone(), limits.clone(), dispatch.clone());
         shared.world.scope.clone().spawn(async move {
             let _connection = connection;
-            serve_connection(shared, limits, dispatch, incoming, handshake).await;
+            serve_connection(shared, limits, dispatch, (incoming, large), handshake).await;
         });
     }
 }
@@ -101,14 +129,14 @@ async fn serve_connection(
     shared: Arc<Shared>,
     limits: Arc<ServerLimits>,
     dispatch: Arc<dyn Dispatch>,
-    incoming: Incoming,
+    (incoming, large): (Incoming, Option<LargePackets>),
     handshake: OwnedSemaphorePermit,
 ) {
-    let address = incoming.remote_address();
+    let address = shared.socket.peer_address(incoming.remote_address());
+    let config = shared.configs.server_for(address, large.clone());
     let scope = shared.world.scope.clone();
     let stopwatch = scope.stopwatch();
-    let accepted =
-        scope.timeout(HELLO_WAIT, async { incoming.accept_with(shared.configs.server_for(address))?.await }).await;
+    let accepted = scope.timeout(HELLO_WAIT, async { incoming.accept_with(config)?.await }).await;
     let connection = match accepted.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(connection) => connection,
         Err(error) => {
@@ -141,6 +169,17 @@ async fn serve_connection(
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = %hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();
+    if large.is_none() && opened.allows_large_packets() {
+        limits.announced.lock().insert(address, opened.downgrade());
+    }
+    let _closing = large.map(|large| {
+        let connection = connection.clone();
+        let closing = async move {
+            large.unfit.notified().await;
+            UnreachableReason::Lost.close(&connection);
+        };
+        scope.spawn(closing).owned()
+    });
     let session = Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
     let end = loop {
         match connection.accept_bi().await {
@@ -152,6 +191,11 @@ async fn serve_connection(
             Err(error) => break error,
         }
     };
+    if let Entry::Occupied(entry) = session.limits.announced.lock().entry(address)
+        && entry.get().is(&opened)
+    {
+        entry.remove();
+    }
     log_end(address, Some(&session.peer), &UnreachableReason::from(&end));
 }
 
@@ -181,6 +225,7 @@ async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerCertific
     }
     let ours = shared.hello(theirs.class);
     shared.check_hello(&theirs, &ours, &certificate.peer).map_err(UnreachableReason::Hello)?;
+    opened.handle_hellos(shared, &ours, &theirs);
     exchange.reply(&ours).await.map_err(|_| lost())?;
     Ok((certificate, theirs))
 }

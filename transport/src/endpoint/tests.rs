@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// Opens a connection and exchanges hellos, the first messages.
 async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection {
-    let config = from.shared.configs.client(ConnectionClass::Control, to.address);
+    let config = from.shared.configs.client(ConnectionClass::Control, to.address, None);
     let connection = from.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
     let hello = encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096).unwrap();
     assert!(!ask(&connection, &hello, true).await.unwrap().is_empty());
@@ -184,7 +184,7 @@ async fn an_invalid_hello_ends_the_connection() {
         encode_frame(FrameKind::Message, &Hello::new(&other), 4096).unwrap(),
     ];
     for (index, hello) in hellos.into_iter().enumerate() {
-        let config = client.shared.configs.client(ConnectionClass::Control, to.address);
+        let config = client.shared.configs.client(ConnectionClass::Control, to.address, None);
         let connection = client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
         assert!(ask(&connection, &hello, true).await.is_err());
         eventually("the connection ends", || connection.close_reason().is_some()).await;

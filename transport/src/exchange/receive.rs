@@ -228,7 +228,7 @@ impl ReceiveHalf {
         let mut chunks = [const { Bytes::new() }; CHUNKS_AT_ONCE];
         match self.timer.bound(self.stream.read_chunks(&mut chunks)).await {
             Err(_) => Err(CallError::TimedOut),
-            Ok(Err(_)) => Err(CallError::Broken),
+            Ok(Err(_)) => Err(self.timer.connection.broken()),
             Ok(Ok(None)) => {
                 self.ended = true;
                 Ok(false)

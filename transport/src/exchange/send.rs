@@ -130,7 +130,7 @@ impl SendHalf {
     fn check<T>(&mut self, written: Result<Result<T, WriteError>, Expired>) -> Result<T, CallError> {
         written.map_err(|_| CallError::TimedOut)?.map_err(|error| {
             self.stopped = matches!(error, WriteError::Stopped(_));
-            CallError::Broken
+            self.timer.connection.broken()
         })
     }
 

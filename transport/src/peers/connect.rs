@@ -4,7 +4,7 @@
 use super::unreachable::{CertificateFault, PeerKind, UnreachableReason};
 use super::{ConnectionClass, Destination};
 use crate::connection::PeerConnection;
-use crate::endpoint::Shared;
+use crate::endpoint::{LargePackets, Shared, quic_address};
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{FrameKind, HELLO_BYTES_MAX};
 use crate::hello::Hello;
@@ -37,7 +37,7 @@ pub(super) async fn connect(
 ) -> Result<PeerConnection, UnreachableReason> {
     for _ in 0..RESTARTS_MAX {
         let stopwatch = shared.world.scope.stopwatch();
-        let mut connecting = pin!(connect_once(shared, to, class));
+        let mut connecting = pin!(connect_once(shared, to, class, None));
         // The timeout of the attempt wakes this task after such a standstill.
         let outcome = poll_fn(|cx| match stopwatch.standstill() >= HELLO_WAIT {
             true => Poll::Ready(None),
@@ -47,18 +47,24 @@ pub(super) async fn connect(
             return outcome;
         }
     }
-    connect_once(shared, to, class).await
+    connect_once(shared, to, class, None).await
 }
 
-async fn connect_once(
+/// Makes one attempt of [`connect`], possibly with large packets.
+pub(super) async fn connect_once(
     shared: &Shared,
     to: &Destination,
     class: ConnectionClass,
+    large: Option<LargePackets>,
 ) -> Result<PeerConnection, UnreachableReason> {
+    if to.address.is_ipv6() && shared.socket.address.is_ipv4() || to.address.ip().is_unspecified() {
+        return Err(UnreachableReason::BadAddress);
+    }
+    let address = quic_address(to.address, large.as_ref().map(|large| large.datagrams));
     let (scope, issuer) = (&shared.world.scope, shared.identity.issuer());
     let attempt = async {
         let connecting =
-            shared.quinn.connect_with(shared.configs.client(class, to.address), to.address, SERVER_NAME)?;
+            shared.quinn.connect_with(shared.configs.client(class, to.address, large), address, SERVER_NAME)?;
         let connection = connecting.await.map_err(|error| UnreachableReason::from(&error))?;
         let connection = PeerConnection::new(connection, scope.clone());
         let introduced = introduce(shared, &connection, to, class).await;
@@ -103,6 +109,7 @@ async fn introduce(
     exchange.send_message(&ours).await.map_err(lost)?;
     let theirs = receive_hello(&mut exchange, connection).await.inspect_err(learn)?;
     shared.check_hello(&theirs, &ours, &peer).map_err(UnreachableReason::Hello)?;
+    opened.handle_hellos(shared, &ours, &theirs);
     exchange.finish().await.map_err(lost)
 }
 
@@ -129,7 +136,7 @@ pub(crate) async fn receive_hello(
     match exchange.receive.receive_frame().await {
         Ok(Some((FrameKind::Message, bytes))) => Hello::decode(&bytes).map_err(UnreachableReason::Hello),
         Ok(_) => Err(UnreachableReason::Hello(Refusal::Malformed)),
-        Err(CallError::Broken) => Err(UnreachableReason::of_lost(connection)),
+        Err(CallError::Broken | CallError::Rerouted) => Err(UnreachableReason::of_lost(connection)),
         Err(_) => Err(UnreachableReason::Hello(Refusal::DeadlineExceeded)),
     }
 }

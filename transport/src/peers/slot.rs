@@ -8,6 +8,7 @@
 //! the connections that it needs.
 
 use super::connect::connect;
+use super::large::LargeConnection;
 use super::unreachable::UnreachableReason;
 use super::{ConnectionClass, Destination};
 use crate::connection::PeerConnection;
@@ -44,6 +45,7 @@ enum SlotState {
     Connecting(watch::Receiver<Option<ConnectOutcome>>),
     Connected {
         connection: PeerConnection,
+        large: Option<LargeConnection>,
         /// The local certificate. After a renewal, new requests need a new connection.
         certificate: LocalCertificate,
         used: Instant,
@@ -83,6 +85,14 @@ impl ConnectionSlot {
     pub(super) fn open_connection(&self) -> Option<PeerConnection> {
         match &self.state.lock().0 {
             SlotState::Connected { connection, .. } => Some(connection.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the connection with large packets if a new transfer may use it.
+    pub(super) fn large_connection(&self) -> Option<PeerConnection> {
+        match &self.state.lock().0 {
+            SlotState::Connected { large, .. } => large.as_ref()?.for_transfer(),
             _ => None,
         }
     }
@@ -140,7 +150,7 @@ impl ConnectionSlot {
         !matches!(self.state.lock().0, SlotState::Connecting(_))
     }
 
-    fn settle(self: &Arc<Self>, shared: &Shared, certificate: LocalCertificate, outcome: &ConnectOutcome) {
+    fn settle(self: &Arc<Self>, shared: &Arc<Shared>, certificate: LocalCertificate, outcome: &ConnectOutcome) {
         let standstill = shared.world.scope.standstill();
         let (state, failures) = &mut *self.state.lock();
         match outcome {
@@ -149,6 +159,7 @@ impl ConnectionSlot {
                 let dropping_unused = shared.world.scope.spawn(drop_unused(Arc::downgrade(self))).owned();
                 *state = SlotState::Connected {
                     connection: connection.clone(),
+                    large: LargeConnection::beside(connection, shared, self.to),
                     certificate,
                     used: Instant::now(),
                     standstill,

@@ -92,7 +92,7 @@ async fn a_name_of_another_domain_is_refused_on_both_sides() {
     let client = bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Client, "mallory"));
     // A plain QUIC connection: the client itself would refuse the server too.
     let connection = client.shared.quinn.connect_with(
-        client.shared.configs.client(ConnectionClass::Control, server.local_address().unwrap()),
+        client.shared.configs.client(ConnectionClass::Control, server.local_address().unwrap(), None),
         server.local_address().unwrap(),
         "dfs",
     );

@@ -5,7 +5,7 @@ mod job_batches;
 
 use super::lane::{Delivery, Job, Lane, LaneQueue};
 use super::scope::{Offload, Scope};
-use super::{Entropy, EntropySource, Network, WallClock, World};
+use super::{Entropy, EntropySource, Network, TaskThread, WallClock, World};
 use dfs_core::time::{WallTime, whole_milliseconds};
 use job_batches::JobBatches;
 use nix::sys::socket::{getsockopt, sockopt};
@@ -117,6 +117,28 @@ impl Offload for Threads {
 
     fn blocking(&self, scope: &Scope, job: Job) {
         self.0.post(scope.clone(), job);
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
+    fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread> {
+        let ((running, dropped), (started, start)) = (tokio::sync::oneshot::channel(), mpsc::channel());
+        // A runtime must not be dropped inside another one, so the thread builds its own.
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = started.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(dropped);
+                runtime.shutdown_background();
+            }
+            Err(error) => drop(started.send(Err(error))),
+        };
+        std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        // Standstills and batches of blocking jobs belong to one thread, so it has a scope of its own.
+        let scope = Scope::new(scope.name(), Arc::new(Threads::default()));
+        Ok(TaskThread { scope, runtime: start.recv().map_err(io::Error::other)??, _running: Some(running) })
+    }
+
+    fn cores(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
     }
 }
 

@@ -5,6 +5,8 @@
 
 use super::lane::{Delivery, Job, Lane};
 use super::running_time::Standstills;
+use super::thread::TaskThread;
+use super::turns::Turns;
 use crate::lock::Mutex;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -12,8 +14,8 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -36,6 +38,10 @@ pub trait Offload: Send + Sync + 'static {
     fn lane(&self, scope: &Scope, name: &str) -> Lane;
     /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was killed.
     fn blocking(&self, scope: &Scope, job: Job);
+    /// Implements [`Scope::thread`].
+    fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread>;
+    /// Returns the number of threads that can run at the same time.
+    fn cores(&self) -> usize;
 }
 
 tokio::task_local! {
@@ -54,6 +60,8 @@ struct Inner {
     paused: AtomicBool,
     tasks: Mutex<Tasks>,
     standstills: Arc<Standstills>,
+    /// Set if another thread may run tasks too.
+    turns: OnceLock<Arc<Turns>>,
 }
 
 #[derive(Default)]
@@ -68,12 +76,21 @@ struct Tasks {
 impl Scope {
     /// Creates a scope without tasks. `offload` will run its blocking work.
     pub fn new(name: impl Into<String>, offload: Arc<dyn Offload>) -> Scope {
-        let (paused, tasks, standstills) = Default::default();
-        Scope(Arc::new(Inner { name: name.into(), offload, paused, tasks, standstills }))
+        let (paused, tasks, standstills, turns) = Default::default();
+        Scope(Arc::new(Inner { name: name.into(), offload, paused, tasks, standstills, turns }))
     }
 
     pub(super) fn standstills(&self) -> &Arc<Standstills> {
         &self.0.standstills
+    }
+
+    pub(super) fn turns(&self) -> &OnceLock<Arc<Turns>> {
+        &self.0.turns
+    }
+
+    /// Calls `work` with this scope as [`Scope::current`].
+    pub(super) fn as_current<T>(&self, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self.clone(), work)
     }
 
     /// Returns the name of the node that the scope belongs to, for logs.
@@ -105,7 +122,7 @@ impl Scope {
         tasks.next += 1;
         let ended = Ended { scope: self.clone(), id };
         // With a boxed future, the compiler generates the code for a task once per output, not once per future.
-        let handle = tokio::spawn(CURRENT.scope(self.clone(), Pausable { future: Box::pin(future), ended }));
+        let handle = tokio::spawn(CURRENT.scope(self.clone(), Pausable { future: Some(Box::pin(future)), ended }));
         if tasks.killed {
             handle.abort();
         } else {
@@ -118,6 +135,20 @@ impl Scope {
     #[must_use]
     pub fn lane(&self, name: &str) -> Lane {
         self.0.offload.lane(self, name)
+    }
+
+    /// Starts a thread for async tasks.
+    ///
+    /// # Errors
+    /// The operating system refuses a thread or a file descriptor.
+    pub fn thread(&self, name: &str) -> io::Result<TaskThread> {
+        self.0.offload.thread(self, name)
+    }
+
+    /// Returns the number of threads that can run at the same time.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        self.0.offload.cores()
     }
 
     /// Runs blocking `work` concurrently with other work, and waits for its result.
@@ -242,7 +273,8 @@ impl Drop for Ended {
 /// The future of a task, which is not polled while the scope is paused. The future is dropped before the task is
 /// removed from the scope.
 struct Pausable<T> {
-    future: BoxFuture<'static, T>,
+    /// Absent only while it is dropped.
+    future: Option<BoxFuture<'static, T>>,
     ended: Ended,
 }
 
@@ -250,7 +282,17 @@ impl<T> Future for Pausable<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        if self.ended.scope.must_wait(self.ended.id, cx) { Poll::Pending } else { self.future.as_mut().poll(cx) }
+        let Pausable { future, ended: Ended { scope, id } } = &mut *self;
+        match future.as_mut().filter(|_| !scope.must_wait(*id, cx)) {
+            Some(future) => scope.in_turn(|| future.as_mut().poll(cx)),
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl<T> Drop for Pausable<T> {
+    fn drop(&mut self) {
+        self.ended.scope.in_turn(|| self.future = None);
     }
 }
 

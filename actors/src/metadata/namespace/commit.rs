@@ -12,10 +12,15 @@ impl NamespaceServer {
     pub(super) async fn commit(&self, request: Once<Commit>, client: &Caller) -> Result<Committed, Refusal> {
         let Once { key, request: mut commit } = request;
         let (mut finished, mut prepared) = (None, None);
+        let is_ahead = commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead);
         let upload = match commit.upload.take() {
-            Some(UploadedBytes::Small(small)) => {
+            Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
                 prepared = Some(small.prepared.placement.blob.number);
-                Some(CheckedUpload::Small(Box::new(self.confirm(*small, client).await?)))
+                let blob = self.confirm(*small, client).await?;
+                if is_ahead {
+                    self.check_prepared(key.of(commit.clone().with_upload(None)), blob.replication, client).await?;
+                }
+                Some(CheckedUpload::Small(Box::new(blob)))
             }
             Some(UploadedBytes::Open(mut open)) => {
                 open.reports = self.check_reports(open.blob, open.reports).await?;

@@ -2,12 +2,15 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
+use dfs_core::format::FormatLevel;
 use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
-use dfs_core::meta::{self, Access, Caller, ReserveIds, ReservedIds, SmallBlob};
+use dfs_core::meta::{
+    self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob, StateReader,
+};
 use dfs_core::prepared::PreparedBlobs;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{PrepareBlob, PreparedBlob, SmallUpload};
+use dfs_core::wire::metadata::{Once, PrepareBlob, PreparedBlob, SmallUpload};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock;
 use std::borrow::Cow;
@@ -57,27 +60,56 @@ fn preparer(client: &Caller) -> Cow<'_, str> {
 }
 
 impl NamespaceServer {
-    /// Gives a client a blob id and storage nodes for a small file.
+    /// Gives a client a blob id and storage nodes for a small file, and for up to `more` further ones.
     pub(super) async fn prepare(
         &self,
         request: PrepareBlob,
+        more: u16,
         client: &Caller,
         deadline: Instant,
-    ) -> Result<PreparedBlob, Refusal> {
+    ) -> Result<Vec<PreparedBlob>, Refusal> {
         let PrepareBlob { chunk_size, size, .. } = request;
         let caller = client.clone();
         let (replication, write_quorum) =
             self.placing(move |view| Access::of(view, &caller)?.preparation_state(&request)).await?;
         self.raft.check_space().await?;
-        let nodes = self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
-        let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
-        self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), &preparer(client), number)?;
-        let blob = BlobId { number, random: self.entropy.number() };
-        let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));
-        let allocation = meta::small_file_placement(blob, chunk_size, write_quorum, nodes);
-        let placement = issuer.placement(allocation, client.name());
-        let permit = issuer.permit(&placement, client.name())?;
-        Ok(PreparedBlob { replication, placement, permit })
+        // Until the upgrade is finalised, the next leader might not check at the commit what a blob was prepared for.
+        let room = match self.raft.state().level >= FormatLevel::SECOND {
+            true => self.ids.prepared.lock().room_ahead(&preparer(client)),
+            false => 0,
+        };
+        let mut blobs = Vec::new();
+        for _ in 0..=room.min(more.into()) {
+            let nodes = self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
+            let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
+            self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), &preparer(client), number)?;
+            let blob = BlobId { number, random: self.entropy.number() };
+            let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));
+            let allocation = meta::small_file_placement(blob, chunk_size, write_quorum, nodes);
+            let placement = issuer.placement(allocation, client.name());
+            let permit = issuer.permit(&placement, client.name())?;
+            blobs.push(PreparedBlob { replication, placement, permit });
+        }
+        Ok(blobs)
+    }
+
+    /// Checks that a small blob has the copies that the target of its commit needs. A retry of an executed commit passes.
+    pub(super) async fn check_prepared(
+        &self,
+        commit: Once<CheckedCommit>,
+        copies: u8,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let caller = client.clone();
+        let is_refused = move |view: &dyn StateReader| {
+            let needs_others = Access::of(view, &caller)?.needs_other_copies(&commit.request, copies)?;
+            Ok::<_, MetadataError>(needs_others && !meta::was_executed(view, commit.key)?)
+        };
+        // A new leader may not yet have applied the latest log entries.
+        if self.raft.look_up_local(is_refused.clone()).await.unwrap_or(true) && self.raft.look_up(is_refused).await? {
+            return Err(Refusal::PreparedForOtherTarget);
+        }
+        Ok(())
     }
 
     /// Checks that a leader has prepared a small blob for this client, and that storage nodes have confirmed its copies.

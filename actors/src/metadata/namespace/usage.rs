@@ -2,22 +2,22 @@
 
 use super::{NamespaceServer, overview};
 use dfs_core::liveness::NodeStatus;
+use dfs_core::meta::StateReader;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space, StorageLoad};
-use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
 impl NamespaceServer {
     /// Returns the space for writes to a file or below a directory.
     pub(super) async fn space(&self, request: ShowSpace, client: &Caller, deadline: Instant) -> Result<Space, Refusal> {
         let caller = client.clone();
-        let read = move |view: &StateView| {
+        let read = move |view: &dyn StateReader| {
             let limits = Access::of(view, &caller)?.write_limits(request.inode)?;
             Ok::<_, MetadataError>((meta::cluster(view)?, meta::counters(view)?, limits))
         };
-        let (cluster, counters, limits) = self.raft.read(read).await?;
+        let (cluster, counters, limits) = self.raft.look_up(read).await?;
         let (_, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let WriteLimits { quotas, copies } =
             limits.unwrap_or(WriteLimits { quotas: Vec::new(), copies: settings.replication });

@@ -15,7 +15,11 @@ use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteReplica, WriteTrail
 use dfs_engine::chunk_store::ChunkReader;
 use dfs_transport::connection::PeerConnection;
 use dfs_transport::exchange::{CallError, SendHalf};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time for a target to give up a copy whose connection was closed. Until then, it would refuse the same chunk.
+const REROUTE_WAIT: Duration = Duration::from_millis(100);
 
 /// A chunk of this node to copy to another storage node.
 #[derive(Clone, Debug)]
@@ -50,6 +54,20 @@ pub enum CopyError {
 /// Returns the target's confirmation once the target has stored the chunk safely on disk. The progress of the copy counts as
 /// progress of the connection `waiting`, whose client waits for it.
 pub async fn copy_to(
+    node: &StorageNode,
+    job: CopyJob,
+    waiting: Option<&PeerConnection>,
+) -> Result<ReplicaWritten, CopyError> {
+    let mut may_repeat = true;
+    loop {
+        match copy_once(node, job.clone(), waiting).await {
+            Err(CopyError::Target(CallError::Rerouted)) if std::mem::take(&mut may_repeat) => sleep(REROUTE_WAIT).await,
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn copy_once(
     node: &StorageNode,
     job: CopyJob,
     waiting: Option<&PeerConnection>,

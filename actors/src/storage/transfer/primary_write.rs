@@ -290,8 +290,8 @@ struct Replication<'a> {
     forwards: Vec<Option<Forward>>,
     /// The replicas that have the chunk safely on disk.
     durable: Vec<(NodeId, ReplicaWritten)>,
-    /// The replicas that refused the token. They work, and can be chosen again.
-    outdated: Vec<NodeId>,
+    /// The replicas that refused the token, or whose path lost large packets. They work, and can be chosen again.
+    blameless: Vec<NodeId>,
     events: mpsc::UnboundedReceiver<(usize, ForwardEvent)>,
 }
 
@@ -312,7 +312,7 @@ impl<'a> Replication<'a> {
             .enumerate()
             .map(|(place, replica)| Some(Forward::open(node, *replica, chunk.clone(), place, sender.clone())))
             .collect();
-        Replication { node, request, client, forwards, durable: Vec::new(), outdated: Vec::new(), events }
+        Replication { node, request, client, forwards, durable: Vec::new(), blameless: Vec::new(), events }
     }
 
     fn open_to(&self, node: NodeId) -> Option<&Forward> {
@@ -335,7 +335,7 @@ impl<'a> Replication<'a> {
 
     fn too_few(&self) -> TransferError {
         let failed = self.request.replicas.iter().map(|replica| replica.node);
-        let failed = failed.filter(|node| !self.may_store(*node) && !self.outdated.contains(node)).collect();
+        let failed = failed.filter(|node| !self.may_store(*node) && !self.blameless.contains(node)).collect();
         self.request.refusal(|node| self.may_store(node), 0, failed).into()
     }
 
@@ -349,8 +349,8 @@ impl<'a> Replication<'a> {
                 self.forwards[place] = None;
             }
             ForwardEvent::Failed(error) => {
-                if error.needs_new_token() {
-                    self.outdated.push(node);
+                if error.needs_new_token() || error == CallError::Rerouted {
+                    self.blameless.push(node);
                 } else if error == CallError::TimedOut {
                     self.node.record_latency(self.request.replicas[place], self.request.patience);
                 }
@@ -460,7 +460,7 @@ impl<'a> Replication<'a> {
                 self.node.record_latency(*replica, begun.elapsed());
             }
         }
-        if !self.is_possible() && !self.outdated.is_empty() {
+        if !self.is_possible() && !self.blameless.is_empty() {
             return Err(self.too_few());
         }
         let agreeing = self.durable.iter().filter(|(_, written)| written.checksum == checksum);

@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, DownloadRequest, PARALLEL_DEFAULT, PARALLEL_MAX, Progress};
+use dfs_client::{Client, DownloadRequest, PARALLEL_MAX, Progress};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
@@ -62,10 +62,9 @@ pub struct DownloadArgs {
     verify_only: bool,
     #[command(flatten)]
     saving: SaveArgs,
-    /// Number of chunks to download in parallel, per file
-    #[arg(long, value_name = "N", default_value_t = PARALLEL_DEFAULT as u16,
-          value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
-    parallel: u16,
+    /// Number of chunks to download in parallel, per file [default: 6, and more over a long round trip]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
+    parallel: Option<u16>,
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
@@ -123,7 +122,7 @@ impl DownloadArgs {
     /// Returns the download that `copy` does: `paths` are the positional arguments.
     pub fn of_copy(paths: Vec<OsString>, recursive: bool, quiet: bool, cluster: TransferArgs) -> DownloadArgs {
         let (name, out, range, verify_only, saving, json) = Default::default();
-        let parallel = PARALLEL_DEFAULT as u16;
+        let parallel = None;
         DownloadArgs { paths, recursive, name, out, range, verify_only, saving, parallel, quiet, json, cluster }
     }
 
@@ -146,7 +145,7 @@ impl DownloadArgs {
     }
 
     fn request(&self) -> DownloadRequest {
-        DownloadRequest { parallel: usize::from(self.parallel), range: self.range, ..DownloadRequest::default() }
+        DownloadRequest { parallel: self.parallel.map(usize::from), range: self.range, ..DownloadRequest::default() }
     }
 
     /// Returns the word for success.
@@ -185,8 +184,11 @@ impl Download<'_> {
         }
         let root = (!arguments.verify_only).then_some(target.path.as_path());
         let goal = root.map_or(Goal::Verify, |_| Goal::Add { sets_root: target.has_source_name });
-        let options =
-            &Options { parallel: arguments.parallel.into(), saving: arguments.saving.into(), ..Options::new(goal) };
+        let options = &Options {
+            parallel: arguments.parallel.map(usize::from),
+            saving: arguments.saving.into(),
+            ..Options::new(goal)
+        };
         let view = TreeView { progress, totals: totals.into(), root, prefix, is_upload: false };
         let source = &Side::cluster(world, client.clone(), path.name.clone(), shown);
         let transfer = Transfer { world, source, target: &Side::local(&target.path), options, observer: &view, kept };

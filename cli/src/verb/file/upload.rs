@@ -11,9 +11,7 @@ use crate::view::transfer::{FileResult, TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
-use dfs_client::{
-    Client, ClientError, FileSource, PARALLEL_DEFAULT, PARALLEL_MAX, PipeSource, Replace, Resume, Source, UploadRequest,
-};
+use dfs_client::{Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, Source, UploadRequest};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::{ByteCount, ChunkSize};
@@ -63,10 +61,9 @@ pub struct UploadArgs {
     /// Size of a chunk: a multiple of 64KiB, at most 64MiB
     #[arg(long, value_name = "SIZE", default_value = "4MiB", value_parser = chunk_size)]
     chunk_size: ChunkSize,
-    /// Number of chunks to upload in parallel
-    #[arg(long, value_name = "N", default_value_t = PARALLEL_DEFAULT as u16,
-          value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
-    parallel: u16,
+    /// Number of chunks to upload in parallel [default: 6, and more over a long round trip]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
+    parallel: Option<u16>,
     /// Resume or skip files even if their modification time has changed, by comparing their contents
     #[arg(long)]
     checksum: bool,
@@ -102,7 +99,7 @@ impl UploadArgs {
     pub fn of_copy(paths: Vec<PathBuf>, recursive: bool, overwrite: bool, quiet: bool, cluster: TransferArgs) -> Self {
         let (file, name, follow, replication, chunk_size, checksum, no_resume, allow_empty, size, json) =
             Default::default();
-        let parallel = PARALLEL_DEFAULT as u16;
+        let parallel = None;
         UploadArgs {
             paths,
             recursive,
@@ -168,7 +165,7 @@ impl UploadArgs {
         let request = UploadRequest {
             replication: self.replication,
             chunk_size: self.chunk_size,
-            parallel: usize::from(self.parallel),
+            parallel: self.parallel.map(usize::from),
             replace: if self.overwrite { Replace::Any } else { Replace::Never },
             resume: if is_piped(path) { Resume::Never } else { self.resume() },
             ..UploadRequest::new(name.clone(), world.wall_clock.now())

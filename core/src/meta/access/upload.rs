@@ -45,6 +45,18 @@ impl Access<'_> {
         small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
     }
 
+    /// Returns true if the target of a commit needs another number of copies than its small blob was `prepared` for. Returns false
+    /// if the commit would be refused anyway, so that the caller learns nothing about a place without rights.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn needs_other_copies(&self, commit: &CheckedCommit, prepared: u8) -> Result<bool, MetadataError> {
+        match self.may_commit(commit).and_then(|_| small_file::copies_of_target(self.view, commit)) {
+            Err(MetadataError::Refused(_)) => Ok(false),
+            needed => Ok(needed? != prepared),
+        }
+    }
+
     /// Returns whether the leader has to choose storage nodes for a group of an upload.
     ///
     /// # Errors

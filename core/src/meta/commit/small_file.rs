@@ -12,6 +12,7 @@
 //! and the client may upload the bytes in the usual way.
 
 use super::admission::ChargedTarget;
+use super::checked::CheckedCommit;
 use super::upload;
 use crate::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
 use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
@@ -22,7 +23,9 @@ use crate::meta::cluster::storage_nodes::StorageNodes;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, PlacedNode, ReservedIds};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::ChunkReport;
+use crate::meta::tree::path;
+use crate::meta::tree::replication;
+use crate::model::{ChunkReport, CommitMode, CommitTarget, ObjectKey, UploadTarget};
 use crate::quorum::{Redundancy, WriteQuorum};
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
@@ -154,6 +157,26 @@ pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUploa
         chunk.holders.clear();
     }
     Ok(SmallBlob { blob: placement.blob, until: permit.expires, chunk_size, replication, nodes: placed, chunk })
+}
+
+/// Returns the number of copies of the file that a commit writes.
+///
+/// # Errors
+/// The commit would be refused for its target.
+pub fn copies_of_target(view: &dyn StateReader, commit: &CheckedCommit) -> Result<u8, MetadataError> {
+    let of_key = |key: &ObjectKey| replication::inherited(view, path::last_directory(view, &key.path())?);
+    match (&commit.target, commit.mode) {
+        (CommitTarget::Inode(id), _) => upload::copies(view, &UploadTarget::Inode(*id), None),
+        (CommitTarget::Nameless(id, new), _) => upload::copies(view, &UploadTarget::Nameless(*id), new.replication),
+        (CommitTarget::Path(path, new), CommitMode::Append) => {
+            upload::copies(view, &UploadTarget::Append(path.clone()), new.replication)
+        }
+        (CommitTarget::Path(path, new), _) => {
+            upload::copies(view, &UploadTarget::Replace(path.clone()), new.replication)
+        }
+        (CommitTarget::Object(new), _) => of_key(&new.key),
+        (CommitTarget::Part(new), _) => of_key(&new.upload.key),
+    }
 }
 
 /// Creates a small blob. The caller gives it a user.

@@ -132,6 +132,16 @@ pub struct PrepareBlob {
     pub size: u32,
 }
 
+/// Like [`PrepareBlob`], and also requests blobs for the next small files of the same sender. They can go to any target that needs
+/// the same number of copies. The reply has at least one blob, and may have fewer than requested.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrepareBlobs {
+    /// The first file.
+    pub first: PrepareBlob,
+    /// The number of further blobs.
+    pub more: u16,
+}
+
 /// The reply to [`PrepareBlob`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedBlob {
@@ -150,6 +160,16 @@ pub enum UploadedBytes {
     Open(FinishedUpload),
     /// From [`PrepareBlob`].
     Small(Box<SmallUpload>),
+    /// From [`PrepareBlobs`], for another target. The commit is refused if its own target needs another number of copies.
+    Ahead(Box<SmallUpload>),
+}
+
+impl UploadedBytes {
+    /// Returns true if the bytes were prepared for another target.
+    #[must_use]
+    pub fn is_ahead(&self) -> bool {
+        matches!(self, UploadedBytes::Ahead(_))
+    }
 }
 
 /// A small blob whose chunk is durable.

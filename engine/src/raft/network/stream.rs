@@ -17,7 +17,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of requests without a response.
 const PIPELINE_DEPTH: usize = 64;
@@ -26,9 +26,7 @@ const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time to send a request, and also to wait for its response.
 const STEP_WAIT: Duration = Duration::from_secs(5);
 /// How long a request without entries waits to share a packet with the next one. It reports what is committed, which no client
-/// waits for.
-const COMMIT_WAIT: Duration = Duration::from_millis(2);
-/// While requests follow each other, the other node learns only this often what is committed. So it applies large batches.
+/// waits for. While requests follow each other, the other node learns that only this often. So it applies large batches.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -75,8 +73,8 @@ where
     let mut told = (None, Instant::now());
     while let Some(mut request) = requests.next().await {
         // Entries are followed by a request or a heartbeat that reports that they are committed.
-        let is_followed =
-            !request.entries.is_empty() || matches!(timeout(COMMIT_WAIT, requests.as_mut().peek()).await, Ok(Some(_)));
+        let is_followed = !request.entries.is_empty()
+            || matches!(timeout_at(told.1 + COMMIT_INTERVAL, requests.as_mut().peek()).await, Ok(Some(_)));
         if is_followed && told.1.elapsed() < COMMIT_INTERVAL {
             request.leader_commit = told.0;
         } else {

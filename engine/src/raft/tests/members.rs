@@ -168,13 +168,16 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
         engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.local.member()).unwrap();
     let replace =
         vec![openraft::ChangeMembers::AddVoterIds([new].into()), openraft::ChangeMembers::RemoveVoters([lost].into())];
-    // One poll sends the first of the two steps, and the second never follows.
-    assert!(engine.change_membership(openraft::ChangeMembers::Batch(replace), false).now_or_never().is_none());
     let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().clone();
-    wait_until(
-        "the change is completed",
-        || matches!(&sets()[..], [all] if all.contains(&new) && !all.contains(&lost)),
-    )
+    wait_until("the change is completed", || {
+        if sets().iter().all(|set| set.contains(&lost)) {
+            // One poll sends the first of the two steps, and the second never follows. The step is refused while the leader gives
+            // the new member its vote.
+            let change = openraft::ChangeMembers::Batch(replace.clone());
+            assert!(engine.change_membership(change, false).now_or_never().is_none());
+        }
+        matches!(&sets()[..], [all] if all.contains(&new) && !all.contains(&lost))
+    })
     .await;
 }
 

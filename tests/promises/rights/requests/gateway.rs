@@ -32,7 +32,7 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
         (_, _, Requirement::User) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
         ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => is_denied || is_hidden,
         // The path of a signer's upload begins at a bucket.
-        (_, "create_blob" | "prepare_blob", _) if by == By::Name => {
+        (_, "create_blob" | "prepare_blob" | "prepare_blobs", _) if by == By::Name => {
             refusal == Some(&BucketRefusal::NoSuchBucket.into())
         }
         (_, _, Requirement::Manage) => is_denied,

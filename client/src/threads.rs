@@ -4,17 +4,18 @@
 //! several at once. So a short command needs no further handshakes, and a slow link gets no further connections.
 
 use crate::context::ClientContext;
+use crate::error::TransferFailure;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::{Killed, TaskThread, World};
+use dfs_transport::world::{TaskThread, World};
 use futures_util::future::BoxFuture;
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Smaller transfers stay on the client's own thread, in bytes. Passing them on would cost more than it saves.
-pub(crate) const SPREAD_BYTES_MIN: u32 = 256 * 1024;
+const SPREAD_BYTES_MIN: u32 = 256 * 1024;
 /// A transfer is fast from this many bytes per second on.
 const FAST_BYTES_PER_SECOND: f64 = 4e6;
 /// Transfers are spread after this many fast ones.
@@ -112,12 +113,16 @@ impl TransferThreads {
 }
 
 impl ClientContext {
-    /// Runs a transfer of `bytes` on the least busy thread. It must reach storage nodes through the client that it is given.
-    pub(crate) async fn spread<T: Send + 'static, E: Send + 'static>(
+    /// Runs a transfer of `bytes`, a large one on the least busy thread. It must reach storage nodes through the client that it
+    /// is given.
+    pub(crate) async fn spread<T: Send + 'static>(
         &self,
         bytes: u32,
-        transfer: impl for<'a> FnOnce(&'a ClientContext) -> BoxFuture<'a, Result<T, E>> + Send + 'static,
-    ) -> Result<Result<T, E>, Killed> {
+        transfer: impl for<'a> FnOnce(&'a ClientContext) -> BoxFuture<'a, Result<T, TransferFailure>> + Send + 'static,
+    ) -> Result<T, TransferFailure> {
+        if bytes < SPREAD_BYTES_MIN {
+            return transfer(self).await;
+        }
         let (further, _running) = {
             let mut threads = self.threads.0.lock();
             let load = threads.choose(self);
@@ -129,16 +134,14 @@ impl ClientContext {
             None => transfer(self).await,
             Some(further) => {
                 let client = further.client.clone();
-                further.thread.enter(|scope| scope.spawn(async move { transfer(&client).await })).owned().await?
+                let task = further.thread.enter(|scope| scope.spawn(async move { transfer(&client).await }));
+                task.owned().await.unwrap_or(Err(TransferFailure::Stalled))
             }
-        };
-        if outcome.is_ok() {
-            let (is_fast, mut threads) =
-                (f64::from(bytes) >= FAST_BYTES_PER_SECOND * began.elapsed().as_secs_f64(), self.threads.0.lock());
-            // One slow transfer does not end the spreading. It may have waited for a disk.
-            let count = threads.fast_transfers;
-            threads.fast_transfers = if is_fast { (count + 1).min(4 * FAST_TRANSFERS_MIN) } else { count / 2 };
-        }
+        }?;
+        let is_fast = f64::from(bytes) >= FAST_BYTES_PER_SECOND * began.elapsed().as_secs_f64();
+        let count = &mut self.threads.0.lock().fast_transfers;
+        // One slow transfer does not end the spreading. It may have waited for a disk.
+        *count = if is_fast { (*count + 1).min(4 * FAST_TRANSFERS_MIN) } else { *count / 2 };
         Ok(outcome)
     }
 }

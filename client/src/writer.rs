@@ -17,7 +17,6 @@ mod tries;
 mod upload;
 
 pub(crate) use copy::FileCopy;
-use dfs_core::wire::metadata::UploadedBytes;
 pub use merge::FileMerge;
 pub use tries::CommitTries;
 pub use upload::Replace;
@@ -31,7 +30,7 @@ use dfs_core::id::{OperationId, RequestId, SessionId};
 use dfs_core::limit::{COMMIT_PAUSE_MS, PEER_BACKOFF};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{Commit, CommitMode, Committed, FileInfo, RequestKey};
+use dfs_core::wire::metadata::{Commit, CommitMode, Committed, FileInfo, RequestKey, UploadedBytes};
 use dfs_transport::world::Stopwatch;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 mod interrupt;
 mod lock;
+mod polling;
 mod process;
 mod reply;
 mod requests;

@@ -27,14 +27,15 @@ pub const STREAM_BYTES_MIN: u64 = 4 * MIB as u64;
 pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum size of one copy, in bytes. The reply to the kernel has 32 bits, and the next copy starts at a round offset.
 pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
-/// Chunks that one transfer moves at once. It has two more in memory.
+/// Chunks that one transfer moves at once.
 pub const PARALLEL: usize = 3;
-/// The same for a long read or write in order, if there is memory. A second one then still has enough for [`PARALLEL`].
-pub const PARALLEL_FIRST: usize = 4;
+/// The same for a long read or write in order: the first number for which there is memory. A second transfer gets the other.
+pub const PARALLEL_IN_ORDER: [usize; 2] = [PARALLEL + 1, PARALLEL];
 /// Chunks in memory of the files that are uploaded while they are written.
-pub const STREAM_CHUNKS_MAX: usize = PARALLEL_FIRST + 2 + PARALLEL + 2;
+pub const STREAM_CHUNKS_MAX: usize = chunks_in_memory(PARALLEL_IN_ORDER[0]) + chunks_in_memory(PARALLEL_IN_ORDER[1]);
 /// Bytes in memory of all other uploads. While one is stalled, the rest is enough for another that moves one chunk at a time.
-pub const STORING_BYTES_MAX: usize = (PARALLEL + 2 + 3) * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
+pub const STORING_BYTES_MAX: usize =
+    (chunks_in_memory(PARALLEL) + chunks_in_memory(1)) * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
 /// Bytes that are read ahead for all files.
 pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
 /// The memory of cached files and directories that are not in use. The sum of 256 MiB allows for 32 MiB.
@@ -69,6 +70,10 @@ const _: () = assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core:
 pub const REMOVALS_PER_LISTING: usize = 32;
 /// Entries of that listing.
 pub const LISTED_AHEAD_ENTRIES: u32 = 256;
+/// For how long the mount polls for the next request after a lookup or a read of an extended attribute.
+pub const POLLING_TIME: Duration = Duration::from_micros(50);
+/// If no request came in that time, the mount does not poll after this many further ones.
+pub const POLLING_PAUSE_REQUESTS: u32 = 16;
 /// Files whose locations are kept from their lookup until their reads.
 pub const LOCATED_FILES_MAX: usize = 256;
 /// How much longer the pause between two rounds over all open files is for each of them.
@@ -120,3 +125,8 @@ pub const UPDATED_FILES_MAX: usize = 16;
 
 /// Number of snapshots from which the mount forgets the inode numbers of those that it has no inode of.
 pub const SERIES_MAX: usize = 64 * 1024;
+
+/// Returns the number of chunks in the memory of a transfer that moves `parallel` chunks at once.
+pub const fn chunks_in_memory(parallel: usize) -> usize {
+    parallel + 2
+}

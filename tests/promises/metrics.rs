@@ -82,32 +82,6 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     assert!(entries >= f64::from(FILES) && fsyncs >= f64::from(3 * FILES), "{entries} and {fsyncs}");
 }
 
-/// In a run of small files, most need no request before their bytes are sent. Each still gets the copies of its directory.
-#[test]
-fn a_run_of_small_files_gets_blobs_ahead_and_the_copies_of_each_directory() {
-    let (cluster, directories) = (Cluster::start(1, 2), [("tree/a", 1, 300), ("tree/b", 2, 20), ("tree/c", 1, 20)]);
-    let scratch = cluster.scratch();
-    for (name, copies, files) in directories {
-        cluster.run(&["mkdir", "-p", name]).succeeds();
-        cluster.run(&["replication", name, "--copies", &copies.to_string()]).succeeds();
-        std::fs::create_dir_all(scratch.path().join(name)).unwrap();
-        (0..files).for_each(|file| std::fs::write(scratch.path().join(format!("{name}/{file}")), name).unwrap());
-    }
-    let mut command = cluster.command(&["upload", "-r", "tree"]);
-    command.current_dir(scratch.path());
-    CommandResult::run(command).succeeds();
-    let page = metrics(&cluster.address("metadata-1"));
-    let requests = |method| {
-        value(&page, &format!("dfs_requests_total{{service=\"namespace\",method=\"{method}\",outcome=\"done\"}}"))
-    };
-    assert!(requests("prepare_blob") + requests("prepare_blobs") < 340.0, "{page}");
-    for (name, copies, _) in directories {
-        for file in 0..20 {
-            assert_eq!(cluster.json(&["stat", &format!("{name}/{file}")])["replication"], copies, "{name}/{file}");
-        }
-    }
-}
-
 /// Tests promise A65 (`docs/PROMISES.md`). The error names the setting and the address.
 #[test]
 fn a_node_does_not_start_if_its_metrics_address_is_in_use() {

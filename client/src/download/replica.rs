@@ -10,7 +10,6 @@ use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use crate::flow::PIECE_BYTES;
 use crate::hedging::ReadTiming;
-use crate::threads::SPREAD_BYTES_MIN;
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::id::Role;
@@ -81,12 +80,7 @@ pub(super) async fn read_replica(
     let (chunk, epoch) = (location.chunk, location.epoch);
     let request = ReadChunk { chunk, epoch, offset: blocks.offset, length: blocks.length, token };
     let read = ReplicaRead { to, request, chunk_length: target.chunk_length, checksum: location.checksum, progress };
-    let (bytes, sums, timing) = if blocks.length < SPREAD_BYTES_MIN {
-        read.receive(client).await?
-    } else {
-        let spread = client.spread(blocks.length, move |client| Box::pin(read.receive(client)));
-        Box::pin(spread).await.unwrap_or(Err(TransferFailure::Stalled))?
-    };
+    let (bytes, sums, timing) = client.spread(blocks.length, move |client| Box::pin(read.receive(client))).await?;
     let bytes = check_bytes(&client.world.scope, bytes, blocks.offset, sums).await?;
     let from = (target.part.offset - blocks.offset) as usize;
     Ok((bytes.slice(from..from + target.part.length as usize), timing))

@@ -12,7 +12,6 @@ use super::plan::ChunkWrite;
 use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use crate::flow::{Admission, Pacer};
-use crate::threads::SPREAD_BYTES_MIN;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, STALLS_PER_SILENCE};
 use dfs_core::refusal::Refusal;
@@ -42,15 +41,12 @@ pub(super) async fn write_chunk(
     let (stopwatch, health, primary) = (client.world.scope.stopwatch(), &client.peer_health, send.primary.node);
     let nodes = send.request.placement.nodes.iter().map(|assigned| assigned.node);
     let patience = send.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
-    let written = if chunk.sums.length < SPREAD_BYTES_MIN {
-        attempt(client, send, chunk, patience).await
-    } else {
-        let (send, chunk) = (send.clone(), chunk.clone());
-        let spread = client.spread(chunk.sums.length, move |client| {
-            Box::pin(async move { attempt(client, &send, &chunk, patience).await })
-        });
-        Box::pin(spread).await.unwrap_or(Err(TransferFailure::Stalled))
-    };
+    let (sent, bytes) = (send.clone(), chunk.clone());
+    let written = client
+        .spread(chunk.sums.length, move |client| {
+            Box::pin(async move { attempt(client, &sent, &bytes, patience).await })
+        })
+        .await;
     let written = written.map_err(|failure| failure.explained(&stopwatch));
     match &written {
         Err(TransferFailure::Stalled) => health.record_impatience(&[primary], patience),

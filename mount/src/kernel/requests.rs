@@ -58,6 +58,7 @@ impl Filesystem for KernelRequests {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
         self.serve(request, reply, async move |files| files.look_up(inode(parent), &name).await);
+        self.poller.poll();
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
@@ -413,6 +414,7 @@ impl Filesystem for KernelRequests {
         self.serve(request, reply, async move |files| {
             Ok(XattrValue { bytes: files.extended(inode(number), &name?).await?, room })
         });
+        self.poller.poll();
     }
 
     fn listxattr(&self, request: &Request, number: INodeNo, room: u32, reply: ReplyXattr) {

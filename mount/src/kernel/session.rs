@@ -7,6 +7,7 @@ use dfs_client::{Client, World};
 use dfs_core::range::FileSpan;
 use dfs_transport::world::{OwnedTask, Scope};
 use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -54,7 +55,9 @@ impl Mount {
         let scope = world.scope.clone();
         let files = FileSystem::start(world, client, settings).await?;
         let requests = KernelRequests::new(files.clone(), &scope);
+        let poller = Arc::clone(&requests.poller);
         let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
+        poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
         let unmounter = session.unmount_callable();
         files.connect(Arc::new(session.notifier()));
         MountPoint::find(&path).inspect(MountPoint::raise_read_ahead);

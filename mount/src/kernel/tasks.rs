@@ -1,6 +1,7 @@
 //! Runs each request of the kernel in a task, which also replies, and which signals can interrupt.
 
 use super::interrupt::InterruptTable;
+use super::polling::RequestPoller;
 use super::process::ProcessCache;
 use super::reply::Reply;
 use crate::{Caller, FileSystem, HandleNumber, LockRequest, signal};
@@ -17,6 +18,7 @@ pub struct KernelRequests {
     tasks: TaskStarter,
     pub(super) processes: Arc<ProcessCache>,
     pub(super) interrupts: InterruptTable,
+    pub(super) poller: Arc<RequestPoller>,
     has_warned: Once,
 }
 
@@ -24,7 +26,14 @@ impl KernelRequests {
     pub fn new(files: FileSystem, scope: &Scope) -> KernelRequests {
         let (processes, interrupts) = (Arc::new(ProcessCache::default()), InterruptTable::default());
         files.connect_processes(processes.clone());
-        KernelRequests { files, tasks: scope.starter(), processes, interrupts, has_warned: Once::new() }
+        KernelRequests {
+            files,
+            tasks: scope.starter(),
+            processes,
+            interrupts,
+            poller: Arc::default(),
+            has_warned: Once::new(),
+        }
     }
 
     /// Starts a task. Tasks start in the order of the requests.

@@ -4,7 +4,7 @@ use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
 use crate::error::stale_errno;
 use crate::inode::Inode;
-use crate::limit::{CACHE_TIME, PARALLEL, PARALLEL_FIRST, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::limit::{CACHE_TIME, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX, chunks_in_memory};
 use crate::part_source::PartSource;
 use bytes::{Bytes, BytesMut};
 use dfs_client::{ClientError, DownloadRequest, FileReader, FileRevision, Source};
@@ -163,8 +163,8 @@ impl Volume {
         if length <= span.length {
             return None;
         }
-        [PARALLEL_FIRST, PARALLEL].into_iter().find_map(|parallel| {
-            let bytes = length.min((parallel as u64 + 2) * u64::from(base.info.chunk_size.bytes()));
+        PARALLEL_IN_ORDER.into_iter().find_map(|parallel| {
+            let bytes = length.min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));
             // With large chunks, the range is the only limit that is low enough.
             let length = if bytes > READ_AHEAD_BYTES_MAX as u64 { READ_AHEAD_BYTES_MAX as u64 / 2 } else { length };
             let memory = Arc::clone(&self.memory.read_ahead).try_acquire_many_owned(bytes.min(length) as u32).ok()?;

@@ -3,7 +3,7 @@
 use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
-use crate::limit::{PARALLEL, PARALLEL_FIRST};
+use crate::limit::{PARALLEL, PARALLEL_IN_ORDER, chunks_in_memory};
 use crate::part_source::{BaseReader, PartSource};
 use crate::state::{InodeState, Life, Naming, StoreProgress};
 use bytes::Bytes;
@@ -100,7 +100,7 @@ impl Volume {
             return Ok(StagedUpload::default());
         }
         let bytes = |parallel: usize| {
-            let most = (parallel as u64 + 2) * u64::from(CHUNK_BYTES_DEFAULT);
+            let most = chunks_in_memory(parallel) as u64 * u64::from(CHUNK_BYTES_DEFAULT);
             uploaded_bytes(ranges).clamp(BLOCK_BYTES.into(), most) as u32
         };
         let (_memory, parallel) = match self.memory.storing.try_acquire_many(bytes(PARALLEL)) {
@@ -127,8 +127,9 @@ impl Volume {
     pub(super) fn start_stream(self: &Arc<Self>, inode: &Arc<Inode>, offset: u64) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan_stream(offset)?;
-        let reserve = |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(parallel as u32 + 2).ok();
-        let (parallel, permit) = [PARALLEL_FIRST, PARALLEL].into_iter().find_map(|it| Some((it, reserve(it)?)))?;
+        let reserve =
+            |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(chunks_in_memory(parallel) as u32).ok();
+        let (parallel, permit) = PARALLEL_IN_ORDER.into_iter().find_map(|it| Some((it, reserve(it)?)))?;
         let (writes, received) = mpsc::channel(4);
         let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
         state.pending.dirty.stream();

@@ -223,6 +223,15 @@ impl Stage<'_> {
         self.step(format_args!("the blob of {name} asks for {copies} copies"), check).await;
     }
 
+    /// Takes a snapshot of a directory.
+    pub async fn take_snapshot(&self, directory: &str, name: &str) {
+        let take = async {
+            let snapshots = self.observer().snapshots(Some(FileName::new(directory)?));
+            Ok(snapshots.create(name).await.map_err(|failure| failure.message)?)
+        };
+        self.step(format_args!("take the snapshot {name} of {directory}"), take).await;
+    }
+
     /// Returns the first node that has a keeper's first chunk.
     pub async fn holder_of(&self, keeper: &MadeKeeper) -> Nodes {
         let find = async { self.in_state(|state| holders(state, keeper.blob).first()?.first().copied()) };

@@ -97,12 +97,7 @@ impl<'s> Stage<'s> {
 
     /// Returns how many requests of clients a metadata node has served, except renewals of sessions.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
-        // A request is counted a little after its reply.
-        sleep(Duration::from_millis(100)).await;
-        let metrics = self.cluster().cluster.member(node)?.metrics().await;
-        let lines = metrics.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
-        let counts = lines.filter(|line| !line.contains("renew_session")).filter_map(|line| line.rsplit(' ').next());
-        Ok(counts.map(str::parse::<u64>).sum::<Result<_, _>>()?)
+        self.count_requests(node, |line| !line.contains("renew_session")).await
     }
 
     /// Locks and unlocks a file in a new session, and sends the first request again. It must not get the lock.

@@ -10,7 +10,7 @@ use dfs_core::wire::metadata::{ClusterSummary, Health, StorageNodeInfo};
 use dfs_engine::raft::inspect::{self, StoredLog};
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,6 +27,26 @@ pub(super) const SUMMARY_INTERVAL: Duration = Duration::from_millis(250);
 const CUT_ROUNDS_MAX: u32 = 80;
 
 impl Stage<'_> {
+    /// Returns how many requests of clients a metadata node has served, in the lines of its metrics that `counts` accepts.
+    pub(super) async fn count_requests(&self, node: NodeName, counts: impl Fn(&str) -> bool) -> Result<u64, AnyError> {
+        // A request is counted a little after its reply.
+        sleep(Duration::from_millis(100)).await;
+        let metrics = self.cluster().cluster.member(node)?.metrics().await;
+        let lines = metrics.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
+        let counts = lines.filter(|line| counts(line)).filter_map(|line| line.rsplit(' ').next());
+        Ok(counts.map(str::parse::<u64>).sum::<Result<_, _>>()?)
+    }
+
+    /// Requires that the number of the leader's requests with this method, and with an outcome that `is_done` or not, is in a range.
+    pub async fn expect_requests(&self, method: &str, is_done: bool, range: RangeInclusive<u64>) {
+        let check = async {
+            let counts = |line: &str| line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done;
+            let requests = self.count_requests(self.find(Nodes::Leader).await?[0], counts).await?;
+            require(range.contains(&requests), || format!("it has served {requests}"))
+        };
+        self.step(format_args!("the leader has served {range:?} requests {method}"), check).await;
+    }
+
     /// Waits until the leader reports that these storage nodes have the state `health`.
     pub async fn expect_health(&self, nodes: Nodes, health: Health) {
         self.expect_reported(format_args!("{nodes:?} is {health:?}"), nodes, |node| node.health == health).await;

@@ -3,6 +3,7 @@
 use super::{Stage, Story, kib, mib, milliseconds, seconds, story};
 use crate::fault::FaultKind::{Crash, Pause, PowerCut, SlowDisk};
 use crate::stage::Nodes::{AllStorage, Holder, Leader, Storage};
+use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 
 pub(super) fn all() -> Vec<Story> {
@@ -32,6 +33,9 @@ pub(super) fn all() -> Vec<Story> {
             .shows("An upload does not resume from what another source of the same size has sent (15)."),
         story("replica-stands-still", 3, 3, replica_stands_still)
             .shows("A replica that stood still during uploads gets its copies soon after (23, 40)."),
+        story("blobs-ahead", 1, 4, blobs_ahead).shows(
+            "Small files that get their blobs ahead get the copies of their directory, also during a drain (23).",
+        ),
     ]
 }
 
@@ -221,4 +225,25 @@ async fn replica_stands_still(stage: &Stage<'_>) {
     stage.wait(seconds(40)).await;
     stage.recover(paused).await;
     stage.within(seconds(50)).until_whole().await;
+}
+
+async fn blobs_ahead(stage: &Stage<'_>) {
+    stage.add_bucket("few", false, 2).await;
+    stage.upload_many("run", 200, kib(1)).await;
+    stage.expect_requests("prepare_blob", true, 1..=100).await;
+    let run = stage.upload_many("run/later", 200, kib(1)).spawn();
+    stage.take_snapshot("run", "during").await;
+    let drained = stage.set_mode(Storage(2), NodeMode::Draining).await;
+    run.await;
+    stage.expect_requests("commit", false, 0..=0).await;
+    stage.upload_many("few", 20, kib(1)).await;
+    stage.expect_requests("commit", false, 1..=20).await;
+    for number in 0..20 {
+        stage.expect_redundancy(&format!("few/{number}"), 2).await;
+    }
+    stage.until_drained(drained).await;
+    for number in (0..200).step_by(10) {
+        stage.expect_repaired(&format!("run/later/{number}"), 3, drained).await;
+    }
+    stage.delete_snapshots().await;
 }

@@ -1,0 +1,58 @@
+//! Polls briefly for the next request of the kernel, before the thread goes to sleep.
+//!
+//! `ls -l` makes three requests for each name, a few microseconds apart. Waking this thread for each costs more than serving it.
+
+use crate::limit::{POLLING_PAUSE_REQUESTS, POLLING_TIME};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tokio::time::Instant;
+
+/// Used only by the thread that receives requests.
+#[derive(Default)]
+pub struct RequestPoller {
+    device: OnceLock<OwnedFd>,
+    /// The number of calls that do not poll, because the last polling found no request.
+    paused: AtomicU32,
+}
+
+impl RequestPoller {
+    /// Sets the FUSE device. Later calls do nothing.
+    pub fn connect(&self, device: OwnedFd) {
+        self.device.get_or_init(|| device);
+    }
+
+    /// Polls until the device has a request, for at most [`POLLING_TIME`].
+    pub fn poll(&self) {
+        if self.paused.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+            return;
+        }
+        let Some(device) = self.device.get() else { return };
+        let (mut wanted, end) = ([PollFd::new(device.as_fd(), PollFlags::POLLIN)], Instant::now() + POLLING_TIME);
+        while poll(&mut wanted, PollTimeout::ZERO) == Ok(0) {
+            if Instant::now() >= end {
+                return self.paused.store(POLLING_PAUSE_REQUESTS, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    #[test]
+    fn polling_pauses_after_it_has_found_no_request() {
+        let (poller, (device, mut kernel)) = (RequestPoller::default(), std::io::pipe().unwrap());
+        poller.connect(device.into());
+        let poll = |_| {
+            poller.poll();
+            poller.paused.load(Ordering::Relaxed)
+        };
+        assert_eq!(poll(0), POLLING_PAUSE_REQUESTS);
+        kernel.write_all(b"request").unwrap();
+        assert!((0..=POLLING_PAUSE_REQUESTS).map(poll).eq((0..POLLING_PAUSE_REQUESTS).rev().chain([0])));
+    }
+}

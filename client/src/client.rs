@@ -11,6 +11,7 @@ use crate::context::ClientContext;
 use crate::download::{self, DownloadRequest, FileReader, FileRevision};
 use crate::error::ClientError;
 use crate::joining::Joining;
+use crate::mirror::Mirrors;
 use crate::object::Objects;
 use crate::session::Sessions;
 use crate::settings::ClientSettings;
@@ -168,6 +169,12 @@ impl Client {
     #[must_use]
     pub fn snapshots(&self, directory: Option<FileName>) -> Snapshots {
         Snapshots { tree: self.tree().clone(), directory }
+    }
+
+    /// Returns the operations on the mirror of a directory. `None` is the root of the tree.
+    #[must_use]
+    pub fn mirrors(&self, directory: Option<FileName>) -> Mirrors {
+        Mirrors(self.snapshots(directory))
     }
 
     /// Returns the operations on users and groups.

@@ -39,6 +39,54 @@ impl Tree {
         listing::page(&self.client, request, |request| &mut request.after).await
     }
 
+    /// Implements [`Snapshots::list`].
+    pub(crate) async fn snapshots_of(&self, directory: &FileTarget) -> Result<Vec<SnapshotInfo>, ClientError> {
+        let mut all: Vec<SnapshotInfo> = Vec::new();
+        loop {
+            let request = ListSnapshots { directory: directory.clone(), after: all.last().map(|last| last.number) };
+            match self.client.leader.ask(&request, Subject::File(directory)).await? {
+                page if page.is_empty() => return Ok(all),
+                page => all.extend(page),
+            }
+        }
+    }
+
+    /// Implements [`Snapshots::diff`]. Returns `None` if the differences need more than `bytes_max` of memory.
+    pub(crate) async fn differences(
+        &self,
+        directory: &FileTarget,
+        (from, to): (&str, Option<&str>),
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Difference>>, ClientError> {
+        let mut request = DiffSnapshots {
+            directory: directory.clone(),
+            from: from.to_owned(),
+            to: to.map(str::to_owned),
+            after: None,
+        };
+        let (mut all, mut bytes, mut tries) = (Vec::new(), 0, 1);
+        while bytes <= bytes_max {
+            match self.client.leader.ask(&request, Subject::File(directory)).await {
+                Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::DeletedMeanwhile)))
+                    if tries < DIFF_TRIES_MAX =>
+                {
+                    (all, bytes, request.after, tries) = (Vec::new(), 0, None, tries + 1);
+                }
+                page => {
+                    let page = page?;
+                    bytes += page.differences.iter().map(|it| size_of_val(it) + 2 * it.name.len()).sum::<usize>();
+                    all.extend(page.differences);
+                    request.after = page.next;
+                    if request.after.is_none() && bytes <= bytes_max {
+                        all.sort();
+                        return Ok(Some(all));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the directories with snapshots or a schedule that this client can see, by name.
     pub async fn snapshot_roots(&self) -> Result<Vec<RootInfo>, ClientError> {
         let (mut request, mut all) = (ListRoots { after: None }, Vec::new());
@@ -55,7 +103,7 @@ impl Tree {
 }
 
 impl Snapshots {
-    fn target(&self) -> FileTarget {
+    pub(crate) fn target(&self) -> FileTarget {
         self.directory.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into)
     }
 
@@ -97,7 +145,7 @@ impl Snapshots {
         }
     }
 
-    async fn prepare(&self) -> Result<(), Failure> {
+    pub(crate) async fn prepare(&self) -> Result<(), Failure> {
         let request = PrepareSnapshots { directory: self.target() };
         loop {
             match self.tree.client.leader.ask(&request, Subject::File(&request.directory)).await? {
@@ -121,38 +169,11 @@ impl Snapshots {
 
     /// Returns all snapshots, the oldest first.
     pub async fn list(&self) -> Result<Vec<SnapshotInfo>, ClientError> {
-        let mut all: Vec<SnapshotInfo> = Vec::new();
-        loop {
-            let request = ListSnapshots { directory: self.target(), after: all.last().map(|last| last.number) };
-            match self.tree.client.leader.ask(&request, Subject::File(&request.directory)).await? {
-                page if page.is_empty() => return Ok(all),
-                page => all.extend(page),
-            }
-        }
+        self.tree.snapshots_of(&self.target()).await
     }
 
     /// Returns what has changed from a snapshot to a later one, or until now, sorted by name.
     pub async fn diff(&self, from: &str, to: Option<&str>) -> Result<Vec<Difference>, ClientError> {
-        let mut request =
-            DiffSnapshots { directory: self.target(), from: from.to_owned(), to: to.map(str::to_owned), after: None };
-        let (mut all, mut tries) = (Vec::new(), 1);
-        loop {
-            match self.tree.client.leader.ask(&request, Subject::File(&request.directory)).await {
-                Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::DeletedMeanwhile)))
-                    if tries < DIFF_TRIES_MAX =>
-                {
-                    (all, request.after, tries) = (Vec::new(), None, tries + 1);
-                }
-                page => {
-                    let page = page?;
-                    all.extend(page.differences);
-                    request.after = page.next;
-                    if request.after.is_none() {
-                        all.sort();
-                        return Ok(all);
-                    }
-                }
-            }
-        }
+        Ok(self.tree.differences(&self.target(), (from, to), usize::MAX).await?.unwrap_or_default())
     }
 }

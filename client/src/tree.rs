@@ -27,7 +27,7 @@ pub struct Tree {
     pub(crate) client: Arc<ClientContext>,
     /// The operation of all changes. If absent, each call is an operation of its own.
     operation: Option<OperationId>,
-    session: Option<SessionId>,
+    pub(crate) session: Option<SessionId>,
 }
 
 impl Tree {

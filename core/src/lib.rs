@@ -27,6 +27,7 @@ pub mod maintenance;
 pub mod mask;
 pub mod merge;
 pub mod meta;
+pub mod mirror;
 pub mod model;
 pub mod name;
 pub mod placement;

@@ -217,6 +217,12 @@ pub const SCHEDULED_SNAPSHOTS_MAX: u32 = 500;
 pub const SNAPSHOT_QUOTAS_MAX: u64 = 3;
 /// Maximum length of the name of a snapshot, in bytes.
 pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
+/// Maximum number of users whose mirrors copy one directory.
+pub const MIRROR_USERS_MAX: usize = 4;
+/// Maximum number of snapshots that one mirror keeps at its source.
+pub const MIRROR_SNAPSHOTS_MAX: usize = 3;
+/// Maximum number of quotas that one round of a mirror can exceed until its end.
+pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 /// Maximum number of names that one page of a listing passes over because its snapshot lacks them.
 pub const ABSENT_NAMES_PER_PAGE_MAX: usize = 2048;
 /// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry handles.

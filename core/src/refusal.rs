@@ -471,6 +471,9 @@ pub enum Refusal {
     /// A small blob was prepared for another number of copies than the target of its commit needs.
     #[error("the bytes were uploaded with another number of copies than their target needs")]
     PreparedForOtherTarget,
+    /// The request concerns a mirror.
+    #[error(transparent)]
+    Mirror(#[from] crate::model::MirrorRefusal),
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

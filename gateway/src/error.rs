@@ -62,7 +62,9 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
         Refusal::AccessDenied { right, .. } => s3_error!(AccessDenied, "access denied: this needs the right `{right}`"),
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
-        Refusal::UserDisabled { .. } | Refusal::Snapshot(_) => s3_error!(AccessDenied, "{refusal}"),
+        Refusal::UserDisabled { .. } | Refusal::Snapshot(_) | Refusal::Mirror(_) => {
+            s3_error!(AccessDenied, "{refusal}")
+        }
         Refusal::NotPermitted | Refusal::NotObserver { .. } => of_bucket(BucketRefusal::Denied),
         Refusal::NameExists | Refusal::NameConflict | Refusal::NotDirectory | Refusal::DirectoryNotEmpty => {
             key_conflict("a key cannot be both an object and the directory of other objects")

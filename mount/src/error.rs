@@ -91,7 +91,7 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
-        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly)) => Errno::ROFS,
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly) | Refusal::Mirror(_)) => Errno::ROFS,
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => Errno::BUSY,
         ClientError::Refused(Refusal::TooManyLocks) => Errno::NOLCK,
         ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => Errno::PERM,

@@ -23,6 +23,7 @@ mod machines;
 mod members;
 mod metadata;
 mod metrics;
+mod mirror;
 mod mount;
 mod names;
 mod operation;

@@ -78,7 +78,9 @@ impl From<SnapshotInfo> for SnapshotReport {
     fn from(SnapshotInfo { id, name, time, author, is_held, files, bytes, .. }: SnapshotInfo) -> SnapshotReport {
         let by = match author {
             SnapshotAuthor::Schedule => None,
-            SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) => Some(user),
+            SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) | SnapshotAuthor::Mirror(user) => {
+                Some(user)
+            }
         };
         SnapshotReport { name, id: id.to_string(), time: rfc3339(time), by, held: is_held, files, size_bytes: bytes }
     }

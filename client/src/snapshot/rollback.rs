@@ -1,7 +1,7 @@
 //! Makes a directory what it was in a snapshot. It visits only the names that differ, and moves no bytes.
 //!
 //! Each step compares one name in the snapshot and in the tree, so an interrupted run can be repeated. Directories with grants, a
-//! quota or snapshots of their own stay where they are.
+//! quota or snapshots of their own stay where they are, unless the round of a mirror is undone.
 
 use super::Snapshots;
 use crate::error::{ClientError, ErrorKind};
@@ -16,7 +16,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect, FileAttributes, FileInfo,
-    FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SnapshotRefusal,
+    FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SetMirroredFacts,
+    SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,8 +158,11 @@ impl Snapshots {
                     }
                     // A file that is replaced changes the time of its directory, which need not differ yet.
                     if let Some(inner) = inner {
-                        let slash = inner.iter().rposition(|byte| *byte == b'/');
-                        names.entry(inner[..slash.unwrap_or(0)].to_vec()).or_default();
+                        // Directories above that can go with their last entry, and come back.
+                        let ends = (0..inner.len()).rev().filter(|at| inner[*at] == b'/').chain([0]);
+                        for end in ends.take(if run.is_exact() { usize::MAX } else { 1 }) {
+                            names.entry(inner[..end].to_vec()).or_default();
+                        }
                     }
                 }
             }
@@ -217,6 +221,11 @@ struct FileStep {
 }
 
 impl Run {
+    /// Returns true if it undoes the round of a mirror. That takes its snapshot again, which must still equal that of the source.
+    fn is_exact(&self) -> bool {
+        self.tree.session.is_some()
+    }
+
     async fn then(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
         self.tree.find(FileName::new(join(&self.past, name))?).await
     }
@@ -384,15 +393,16 @@ impl Run {
                     Box::pin(self.remove(inner)).await?;
                 }
                 match self.tree.usage(FileTarget::Inode(inode)).await {
-                    Ok(found) if found.usage.unnamed.is_some() => return Ok(()),
+                    Ok(found) if found.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
                     _ => self.tree.remove_directory(name, false, Some(inode)).await,
                 }
             }
         };
         match removed {
             Ok(()) => self.done.removed += 1,
+            Err(ClientError::NotFound { .. }) => {}
             // A directory keeps the marked ones below it.
-            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::DirectoryNotEmpty)) => {}
+            Err(ClientError::Refused(Refusal::DirectoryNotEmpty)) if !self.is_exact() => {}
             Err(error) => return Err(error),
         }
         Ok(())
@@ -441,7 +451,11 @@ impl Run {
             Some(now) if now.attributes.file_type == FileType::Regular => {
                 let (writer, mut change) =
                     (FileWriter::new(&self.tree.client), Rewrite { source: &then, name: &name, inode: now.inode });
-                match Box::pin(writer.in_operation(self.tree.operation()).write(&mut change)).await {
+                match Box::pin(
+                    writer.in_operation(self.tree.operation()).in_session(self.tree.session).write(&mut change),
+                )
+                .await
+                {
                     Ok(committed) => file = Some(committed.file),
                     // A new file would have only one of the names.
                     Err(error) if error.kind() == ErrorKind::Unavailable || now.links > 1 => return Err(error),
@@ -461,6 +475,13 @@ impl Run {
 
     /// Gives an inode its former times, mode, owner and extended attributes. Returns true if any were different.
     async fn set_facts(&self, now: &ListEntry, then: &ListEntry) -> Result<bool, ClientError> {
+        if let Some(revision) = then.in_snapshot().filter(|_| self.is_exact()) {
+            let (inode, attributes, extended) = (now.inode(), then.attributes(), then.extended().clone());
+            let digests = self.tree.trace(revision).await?.and_then(|traced| traced.digests);
+            let is_kept = !matches!(then, ListEntry::Directory(DirectoryInfo { is_kept: false, .. }));
+            self.tree.set_mirrored_facts(SetMirroredFacts { inode, attributes, extended, digests, is_kept }).await?;
+            return Ok(true);
+        }
         let (target, FileAttributes { modified, accessed, mode, owner, .. }) =
             (FileTarget::Inode(now.inode()), then.attributes());
         // A mode cannot be removed. One that has been added since becomes the one that a mount showed before.

@@ -129,6 +129,7 @@ impl Refusal {
             | Refusal::TooManyGrants
             | Refusal::HomeShared(_)
             | Refusal::Snapshot(_)
+            | Refusal::Mirror(_)
             | Refusal::LockLost => Request,
         }
     }

@@ -8,6 +8,7 @@ pub mod extent;
 pub mod extent_editor;
 pub mod extent_removal;
 pub mod facts;
+pub mod fence;
 pub mod grants;
 pub mod hold;
 pub mod inodes;

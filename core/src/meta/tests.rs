@@ -30,6 +30,7 @@ mod listing;
 mod mark;
 mod membership;
 mod merge;
+mod mirror;
 mod model;
 mod object;
 mod oracle;
@@ -185,6 +186,8 @@ pub struct Machine {
     pub signer: Option<Signer>,
     /// The operation of the next requests.
     pub operation: OperationId,
+    /// Their session.
+    pub session: Option<crate::id::SessionId>,
     /// The format level at which the cluster has started.
     level: FormatLevel,
     /// True if all tables are checked after each entry.
@@ -273,7 +276,7 @@ impl Machine {
 
     /// Returns the key of a request that is first tried now.
     pub fn key(&self, request: u128) -> RequestKey {
-        RequestKey { operation: self.operation, ..request_key(request, self.now) }
+        RequestKey { operation: self.operation, session: self.session, ..request_key(request, self.now) }
     }
 
     /// Applies a request with a key that no other one has.

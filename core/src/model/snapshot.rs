@@ -1,6 +1,6 @@
 //! Snapshots of directories, and their schedules. A directory that has either is called a *root*.
 
-use super::FileTarget;
+use super::{FileTarget, MirrorChange};
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
     SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX, SNAPSHOT_ROOTS_MAX,
@@ -53,6 +53,8 @@ pub enum SnapshotAuthor {
     Administrator(String),
     /// This member of [`SNAPSHOTTERS`].
     User(String),
+    /// The mirror that this user runs.
+    Mirror(String),
 }
 
 /// How many snapshots a schedule keeps: the first one of each of the last hours, days, weeks and months, by UTC.
@@ -149,6 +151,8 @@ pub enum SnapshotEvent {
     Changed(String, SnapshotAction),
     /// The directory got this schedule.
     Scheduled(SnapshotSchedule),
+    /// Its role in a mirror was changed.
+    Mirror(MirrorChange),
 }
 
 /// Why a request about snapshots, or a change near them, is refused.
@@ -161,7 +165,7 @@ pub enum SnapshotRefusal {
     NameTaken,
     #[error(
         "the name of a snapshot has 1 to {SNAPSHOT_NAME_BYTES_MAX} letters, digits and . _ - :, and begins with a letter or a digit; \
-         names like 2026-12-29_07.00.00 are for schedules"
+         names like 2026-12-29_07.00.00 are for schedules, and those like mirror-17 for mirrors"
     )]
     InvalidName,
     #[error("the snapshot is held; an administrator can release it")]
@@ -211,6 +215,12 @@ impl SnapshotInfo {
         format!("{year:04}-{:02}-{day:02}_{:02}.{:02}.{:02}", u8::from(month), at.hour(), at.minute(), at.second())
     }
 
+    /// Returns the name of a mirror's snapshot with this number.
+    #[must_use]
+    pub fn name_for_mirror(number: CommitNumber) -> String {
+        format!("mirror-{}", number.0)
+    }
+
     /// Checks a name that a user has chosen.
     ///
     /// # Errors
@@ -219,7 +229,8 @@ impl SnapshotInfo {
         let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:".contains(&byte));
         let is_scheduled = name.replace(|it: char| it.is_ascii_digit(), "0") == "0000-00-00_00.00.00";
-        if is_plain && !is_scheduled && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
+        let is_mirrored = name.strip_prefix("mirror-").is_some_and(|number| number.parse::<u64>().is_ok());
+        if is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
             Ok(())
         } else {
             Err(SnapshotRefusal::InvalidName)
@@ -294,6 +305,7 @@ impl fmt::Display for SnapshotEvent {
             SnapshotEvent::Changed(name, SnapshotAction::Hold) => write!(f, "put a hold on the snapshot {name}"),
             SnapshotEvent::Changed(name, SnapshotAction::Release) => write!(f, "released the snapshot {name}"),
             SnapshotEvent::Scheduled(schedule) => write!(f, "set the schedule ({schedule}) for the snapshots"),
+            SnapshotEvent::Mirror(change) => change.fmt(f),
         }
     }
 }

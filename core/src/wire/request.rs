@@ -166,6 +166,12 @@ crate::requests! {
         139 open_in_snapshot OpenInSnapshot          => OpenedEntry       [Client, Metadata] Lookup;
         140 list_in_snapshot ListInSnapshot          => EntryPage         [Client, Metadata] List;
         141 prepare_blobs   PrepareBlobs             => Vec<PreparedBlob> [Client, Metadata, Gateway] Write;
+        142 change_mirror   Once<ChangeMirror>       => ()                [Admin, Metadata]  Admin;
+        143 show_mirror     ShowMirror               => MirrorStatus      [Client, Metadata] List;
+        144 take_mirror_snapshot Once<TakeMirrorSnapshot> => MirrorGoal   [Client, Metadata] Read;
+        145 advance_mirror  Once<AdvanceMirror>      => ()                [Client, Metadata] Write;
+        146 set_mirrored_facts Once<SetMirroredFacts> => ()               [Client, Metadata] Write;
+        147 trace_inode     TraceInode               => Option<TracedInode> [Client, Metadata] Read;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

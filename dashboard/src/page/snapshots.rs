@@ -59,7 +59,7 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
                 td.optional {
                     @match &info.author {
                         SnapshotAuthor::Schedule => "the schedule",
-                        SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) => (user),
+                        SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) | SnapshotAuthor::Mirror(user) => (user),
                     }
                 }
                 td.number.optional { (grouped(info.files)) }

@@ -222,6 +222,9 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
                     action: SnapshotAction::Delete,
                 }),
             ),
+            case(by, ShowMirror { directory: directory.clone() }),
+            case(by, it.once(TakeMirrorSnapshot { directory: directory.clone() })),
+            case(by, it.once(AdvanceMirror { directory: directory.clone(), step: RoundStep::Restore })),
             case(by, ListSnapshots { directory: directory.clone(), after: None }),
             case(by, DiffSnapshots { directory: directory.clone(), from: "s".to_owned(), to: None, after: None }),
             case(by, it.once(SetQuota { target: FileTarget::Path(path("limited")), change: Quota::default().into() })),
@@ -319,6 +322,17 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
         case(By::Id, OpenInSnapshot { start: past, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: past, after: None, limit: 9 }),
+        case(By::Id, TraceInode { revision: past }),
+        case(
+            By::Id,
+            it.once(SetMirroredFacts {
+                inode: file.inode,
+                attributes,
+                extended: Default::default(),
+                digests: None,
+                is_kept: true,
+            }),
+        ),
         case(By::Nothing, WhoLeads {}),
         case(By::Nothing, DescribeNode {}),
         case(By::Nothing, ShowSettings {}),
@@ -411,7 +425,8 @@ fn is_right(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
                 || answer.as_ref().is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: none"))
         }
         ("reader", Requirement::Write, _) | (_, Requirement::Manage, _) => is_denied,
-        _ => answer.is_ok(),
+        // The directory has no part in a mirror.
+        _ => answer.is_ok() || matches!(refusal, Some(Refusal::Mirror(_))),
     }
 }
 

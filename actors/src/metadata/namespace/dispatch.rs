@@ -91,6 +91,16 @@ impl NamespaceServer {
             DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
             OpenInSnapshot => self.open(client, move |access| access.open_in_snapshot(&request)),
             ListInSnapshot => self.read(client, move |access| access.list_in_snapshot(&request)),
+            // Mirrors.
+            Once<ChangeMirror> => raft.write_for(client, request),
+            ShowMirror => self.read(client, move |access| access.show_mirror(&request)),
+            Once<TakeMirrorSnapshot> => async move {
+                self.check_space_for(request.key).await?;
+                raft.write_for(client, request).await
+            },
+            Once<AdvanceMirror> => async move { raft.write_for(client, request).await.inspect(|()| self.freed.wake()) },
+            Once<SetMirroredFacts> => raft.write_for(client, request),
+            TraceInode => self.read(client, move |access| access.trace_inode(request)),
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
             RenewSession => self.renew(request, client),

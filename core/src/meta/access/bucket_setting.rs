@@ -10,7 +10,7 @@ use crate::limit::{
     BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX, RETENTION_DAYS_MAX,
 };
 use crate::meta::cluster::revocation;
-use crate::meta::inode::{bucket, grants, inodes, mark, retention, usage};
+use crate::meta::inode::{bucket, fence, grants, inodes, mark, retention, usage};
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -89,6 +89,7 @@ pub fn set_versioning(
         if usage::of_tree(&tx.state, bucket.directory)?.linked > 0 {
             return Err(BucketRefusal::HasHardLinks.into());
         }
+        fence::check_versioning(tx, bucket.directory)?;
         tx.counters.versioned_buckets += 1;
     }
     bucket.versioning = versioning;

@@ -2,10 +2,12 @@
 
 use super::{Access, Permit};
 use crate::meta::inode::quota;
-use crate::meta::snapshot::{diff, root};
+use crate::meta::snapshot::{catalog, diff, root};
 use crate::meta::state::{PAST_BYTES, ROOTS, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget};
-use crate::model::{ChangeSnapshot, FileTarget, Right, SNAPSHOTTERS, SnapshotAction, SnapshotInfo, SnapshotRefusal};
+use crate::model::{
+    ChangeSnapshot, FileTarget, Right, SNAPSHOTTERS, SnapshotAction, SnapshotAuthor, SnapshotInfo, SnapshotRefusal,
+};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffPage, DiffSnapshots, ListRoots, ListSnapshots, RootInfo, RootPage};
 
@@ -18,11 +20,23 @@ impl Access<'_> {
 
     /// The command itself checks that a user deletes only its own snapshots.
     pub(in crate::meta) fn may_change_snapshot(&self, request: &ChangeSnapshot) -> Result<Permit, MetadataError> {
+        if request.action == SnapshotAction::Delete && self.is_of_own_mirror(request)? {
+            return self.require(&request.directory, Right::List);
+        }
         let permit = self.may_take_snapshots(&request.directory)?;
         match request.action {
             SnapshotAction::Delete => Ok(permit),
             SnapshotAction::Hold | SnapshotAction::Release => Ok(self.require_admin().map(|()| permit)?),
         }
+    }
+
+    fn is_of_own_mirror(&self, request: &ChangeSnapshot) -> Result<bool, MetadataError> {
+        let root = match root::directory(self.view, &request.directory) {
+            Err(MetadataError::Refused(_)) => return Ok(false),
+            root => root?,
+        };
+        let author = SnapshotAuthor::Mirror(self.requester.user.clone());
+        Ok(catalog::find(self.view, root, &request.name)?.is_some_and(|info| info.author == author))
     }
 
     /// Returns one page of the roots that the caller may list, or that are on the way to its grants.

@@ -9,8 +9,8 @@ use crate::limit::COMMIT_EXTENTS_MAX;
 use crate::meta::blob::allocation::{self, Allocation, PlacementNeed};
 use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
 use crate::meta::commit::resume::{self, OpenGroup, TakeOverUpload};
-use crate::meta::commit::small_file;
 use crate::meta::commit::upload::{self, CreatedUpload};
+use crate::meta::commit::{admission, small_file};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{extent, inodes, mark, version};
 use crate::meta::record::{BlobState, UploadRecord};
@@ -109,6 +109,7 @@ impl Access<'_> {
             }
         };
         let permit = require(Right::Write)?;
+        admission::check_writable(self.view, target, &self.requester.user)?;
         match copies.filter(|_| !permit.rights.has(Right::Manage)) {
             Some(copies) if copies != upload::copies(self.view, target, None)? => require(Right::Manage),
             _ => Ok(permit),
@@ -160,6 +161,12 @@ impl Access<'_> {
             CommitTarget::Part(new) => self.may_write_object(&new.upload.key),
         };
         let permit = require(Right::Write)?;
+        // A merge counts as no change, but its client chooses the bytes.
+        if let (CommitMode::Merge, &CommitTarget::Inode(id), false) =
+            (commit.mode, &commit.target, self.requester.is_privileged)
+        {
+            admission::check_writable(self.view, &UploadTarget::Inode(id), &self.requester.user)?;
+        }
         if let Some(CheckedUpload::Open(finished)) = &commit.upload {
             self.own_upload(finished.nonce)?;
         }

@@ -5,13 +5,13 @@ use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
 use crate::meta::blob::charge;
-use crate::meta::cluster::upgrade;
-use crate::meta::inode::{inodes, mark, quota};
+use crate::meta::cluster::{query, upgrade};
+use crate::meta::inode::{fence, inodes, mark, quota};
 use crate::meta::record::{Amount, InodePlace, MarkedDirectories};
-use crate::meta::state::Transaction;
+use crate::meta::state::{SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::path;
-use crate::model::UploadTarget;
+use crate::model::{Mirror, UploadTarget};
 
 /// Whose quotas an upload counts against.
 pub struct ChargedTarget {
@@ -24,6 +24,15 @@ pub struct ChargedTarget {
 impl ChargedTarget {
     /// Looks up the target of an upload. It must exist, as [`upload::copies`] checks.
     pub fn find(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
+        let mut charged = ChargedTarget::find_marked(view, target)?;
+        // Only the round of a mirror can upload there, and its quotas are checked at its end.
+        if mirrors_above(view, target)?.iter().any(|(_, mirror)| mirror.session().is_some()) {
+            charged.credit = Amount { bytes: u64::MAX.into(), files: u64::MAX.into() };
+        }
+        Ok(charged)
+    }
+
+    fn find_marked(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
         let of_file = |id: InodeId| {
             let file = inodes::referred(view, id)?;
             let is_charged = !matches!(file.place, InodePlace::Trash(_));
@@ -66,6 +75,29 @@ impl ChargedTarget {
         quota::check_room(view, &self.marked, Amount::file(bytes), self.credit)?;
         quota::check_trash(view, &self.marked, bytes.max(1))
     }
+}
+
+/// Fails if the target of an upload is read-only, unless `user` runs the round of a mirror there.
+pub fn check_writable(view: &dyn StateReader, target: &UploadTarget, user: &str) -> Result<(), MetadataError> {
+    for (_, mirror) in mirrors_above(view, target)? {
+        let session = mirror.session().map(|session| SESSIONS.get(view, session)).transpose()?.flatten();
+        if session.is_none_or(|session| session.user != user) {
+            mirror.check_writable()?;
+        }
+    }
+    Ok(())
+}
+
+fn mirrors_above(view: &dyn StateReader, target: &UploadTarget) -> Result<Vec<(InodeId, Mirror)>, MetadataError> {
+    let directory = match target {
+        _ if *query::counters(view)?.mirrors == 0 => None,
+        UploadTarget::Nameless(_) => None,
+        UploadTarget::Inode(id) => inodes::get(view, *id)?.and_then(|file| Some(file.first_link()?.directory)),
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
+            Some(path::last_directory(view, path)?)
+        }
+    };
+    Ok(directory.map(|directory| fence::mirrors_above(view, directory)).transpose()?.unwrap_or_default())
 }
 
 /// Records the reports of an upload, and assigns storage nodes to one of its groups. A new group has to be admitted.

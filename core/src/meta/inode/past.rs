@@ -6,8 +6,8 @@
 //! No hard link crosses a root, and no directory moves into or out of one. So the roots above a directory stay the same for as long
 //! as it is in the tree.
 
-use super::inodes;
 use super::past_view::{PastView, Snapshot};
+use super::{fence, inodes};
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::blob::uses;
@@ -114,6 +114,7 @@ pub fn set_entry(
     target: Option<EntryTarget>,
 ) -> Result<(), StateError> {
     for root in roots_above(tx, key.0)? {
+        tx.changed_roots.insert(root);
         let Some(home) = newest(&tx.state, root)? else { continue };
         let old = ENTRIES.get(&tx.state, key.clone())?;
         save(tx, (&PastKey::Entry(key.0, key.1.clone()), key.0), home, old.as_ref(), target.as_ref())?;
@@ -134,6 +135,7 @@ pub fn save_inode(
 ) -> Result<(), StateError> {
     let (before, after) = (roots_of(tx, id, old)?, roots_of(tx, id, new)?);
     for root in before.iter().chain(after.iter().filter(|root| !before.contains(root))) {
+        tx.changed_roots.extend(fence::is_change(old, new).then_some(*root));
         let Some(home) = newest(&tx.state, *root)? else { continue };
         let (old, new) = (old.filter(|_| before.contains(root)), new.filter(|_| after.contains(root)));
         save(tx, (&PastKey::Inode(id), id), home, old, new)?;

@@ -113,6 +113,15 @@ pub fn check_room(
     Ok(())
 }
 
+/// Fails with [`Refusal::QuotaExceeded`] if a directory, or the user that it counts for, uses more than its quota.
+pub fn check_within(view: &dyn StateReader, directory: InodeId) -> Result<(), MetadataError> {
+    for applying in of_marked(view, &MarkedDirectories(vec![directory]))? {
+        let all = QuotaUsage { used: applying.usage(view)?.used, ..QuotaUsage::default() };
+        check(view, (directory, applying.quota), QuotaUsage::default(), all, Amount::default())?;
+    }
+    Ok(())
+}
+
 /// Fails with [`Refusal::TrashFull`] if an upload of `bytes` more bytes to these directories has to wait.
 pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
     for ApplyingQuota { directory, quota, .. } in of_marked(view, marked)? {

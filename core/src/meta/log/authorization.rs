@@ -34,6 +34,7 @@ impl Command {
             | Command::ExpireSession(_)
             | Command::SetSnapshotSchedule(_)
             | Command::RunSchedule(_)
+            | Command::ChangeMirror(_)
             | Command::ExpireObjects(_)
             | Command::ImportKeySecret(_)
             | Command::SetBucketLimit(_)
@@ -85,6 +86,9 @@ impl Command {
             Command::PrepareSnapshots(request) => access.may_take_snapshots(&request.directory),
             Command::CreateSnapshot(request) => access.may_take_snapshots(&request.directory),
             Command::ChangeSnapshot(request) => access.may_change_snapshot(request),
+            Command::TakeMirrorSnapshot(request) => access.require(&request.directory, Right::List | Right::Read),
+            Command::AdvanceMirror(request) => access.require(&request.directory, Right::Write),
+            Command::SetMirroredFacts(request) => access.require(&FileTarget::Inode(request.inode), Right::Write),
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => access.may_add_key(&add.record.info),

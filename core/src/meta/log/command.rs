@@ -45,7 +45,7 @@ use crate::meta::replica::surplus::UncountCopies;
 use crate::meta::replica::{receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::snapshot::schedule::RunSchedule;
-use crate::meta::snapshot::{catalog, root, schedule};
+use crate::meta::snapshot::{catalog, role, root, round, schedule};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
@@ -64,6 +64,7 @@ use crate::model::{
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
 };
+use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, SetMirroredFacts, TakeMirrorSnapshot};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule, SnapshotInfo,
 };
@@ -239,6 +240,10 @@ commands! {
     once       ChangeSnapshot  => (),              catalog::change;
     once       SetSnapshotSchedule => (),          schedule::set;
     repeatable RunSchedule     => (),              schedule::run;
+    once       ChangeMirror    => (),              role::change;
+    once       TakeMirrorSnapshot => MirrorGoal,   round::take_snapshot;
+    once       AdvanceMirror   => (),              round::advance;
+    once       SetMirroredFacts => (),             round::set_facts;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -287,9 +292,10 @@ impl Command {
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
-            Command::ReclaimSpace(_) | Command::PrepareSnapshots(_) | Command::ChangeSnapshot(_) => {
-                SNAPSHOT_ROWS_PER_ENTRY_MAX
-            }
+            Command::ReclaimSpace(_)
+            | Command::PrepareSnapshots(_)
+            | Command::ChangeSnapshot(_)
+            | Command::AdvanceMirror(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::ForgetSessions(_) => CLAIMED_FILES_MAX as usize,
@@ -365,6 +371,14 @@ impl fmt::Display for Command {
                 write!(f, "set the schedule of {directory} to {schedule}")
             }
             Command::RunSchedule(RunSchedule { root }) => write!(f, "run the schedule of directory {root}"),
+            Command::ChangeMirror(ChangeMirror { directory, change }) => {
+                write!(f, "change the mirror of {directory}: {change:?}")
+            }
+            Command::TakeMirrorSnapshot(request) => write!(f, "take a snapshot of {} for a mirror", request.directory),
+            Command::AdvanceMirror(AdvanceMirror { directory, step }) => {
+                write!(f, "advance the mirror of {directory}: {step:?}")
+            }
+            Command::SetMirroredFacts(request) => write!(f, "set the mirrored facts of inode {}", request.inode),
             Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
             Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
             Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),

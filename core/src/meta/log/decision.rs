@@ -99,7 +99,10 @@ impl Command {
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
             | Command::ResumeSession(_) => false,
-            Command::CreateSnapshot(_) | Command::ChangeSnapshot(_) | Command::SetSnapshotSchedule(_) => false,
+            Command::CreateSnapshot(_)
+            | Command::ChangeSnapshot(_)
+            | Command::SetSnapshotSchedule(_)
+            | Command::ChangeMirror(_) => false,
             Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => false,
             Command::Initialise(_)
             | Command::Tick(_)
@@ -135,6 +138,9 @@ impl Command {
             | Command::ExpireSession(_)
             | Command::PrepareSnapshots(_)
             | Command::RunSchedule(_)
+            | Command::TakeMirrorSnapshot(_)
+            | Command::AdvanceMirror(_)
+            | Command::SetMirroredFacts(_)
             | Command::SetClaim(_)
             | Command::AbortUpload(_)
             | Command::ForgetSessions(_)

@@ -9,7 +9,7 @@ use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{event, history, request, revocation};
 use crate::meta::commit::upload::CreateUpload;
-use crate::meta::inode::quota;
+use crate::meta::inode::fence;
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
@@ -148,7 +148,7 @@ impl Entry {
             }
             None => run(tx)?,
         };
-        quota::settle(tx)?;
+        fence::settle(tx)?;
         // Another request has used the same id.
         if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }
     }

@@ -76,6 +76,8 @@ pub struct Counters {
     pub snapshot_roots: Added<2, u64>,
     /// Total size of the blobs that nothing but snapshots keeps, in bytes, without replication.
     pub snapshot_bytes: Added<2, u64>,
+    /// Number of directories with a role in a mirror.
+    pub mirrors: Added<2, u64>,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -135,6 +137,7 @@ impl Default for Counters {
             reserved: Vec::new(),
             snapshot_roots: Added::default(),
             snapshot_bytes: Added::default(),
+            mirrors: Added::default(),
         }
     }
 }

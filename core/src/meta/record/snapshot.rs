@@ -2,13 +2,13 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
-use crate::model::SnapshotSchedule;
+use crate::model::{Mirror, SnapshotSchedule, TargetRole};
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// A directory that has snapshots or a schedule, or is about to get them.
+/// A directory that has snapshots, a schedule or a role in a mirror, or is about to get them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootRecord {
     /// The numbers of its snapshots, the oldest first.
@@ -27,6 +27,10 @@ pub struct RootRecord {
     pub since: ClusterTime,
     /// The hard links of the files from this id on are not checked yet.
     pub unchecked_from: Option<InodeId>,
+    /// The snapshots from this number on have the same names, bytes and attributes as the tree.
+    pub unchanged_since: CommitNumber,
+    /// Its role in a mirror.
+    pub mirror: Option<Mirror>,
 }
 
 /// The key of a row that snapshots keep. It is encoded like that row's own key, so past rows have the order of live ones.
@@ -70,6 +74,12 @@ impl PastNumbers {
 }
 
 impl RootRecord {
+    /// Returns its state as the target of a mirror, if it is one.
+    #[must_use]
+    pub fn target(&self) -> Option<&TargetRole> {
+        self.mirror.as_ref()?.target()
+    }
+
     /// Returns the newest snapshot with a lower number than `end`.
     #[must_use]
     pub fn newest_before(&self, end: CommitNumber) -> Option<CommitNumber> {

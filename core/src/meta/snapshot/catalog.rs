@@ -3,7 +3,7 @@
 use super::{deletion, root};
 use crate::checksum::Digest;
 use crate::encoding::encode;
-use crate::id::{InodeId, SnapshotId};
+use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::{mark, quota, usage};
@@ -11,8 +11,8 @@ use crate::meta::record::{RootRecord, saturated};
 use crate::meta::state::{DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    ChangeSnapshot, CreateSnapshot, Decision, EventPlace, SnapshotAction, SnapshotAuthor, SnapshotEvent, SnapshotInfo,
-    SnapshotRefusal,
+    ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction, SnapshotAuthor, SnapshotEvent,
+    SnapshotInfo, SnapshotRefusal, TargetRole,
 };
 use crate::time::FileTime;
 
@@ -23,6 +23,7 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<Snap
     if find(&tx.state, root, &request.name)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
+    record.target().map(TargetRole::check_complete).transpose()?;
     let (user, is_user) = (tx.request.user.clone(), !tx.request.is_privileged);
     let author = if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
     let authors = Vec::from_iter(all(&tx.state, &record)?.into_iter().map(|info| info.author));
@@ -74,10 +75,19 @@ pub fn take(
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), MetadataError> {
     let root = root::directory(&tx.state, &request.directory)?;
     let info = find(&tx.state, root, &request.name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
-    record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
+    let user = tx.request.user.clone();
+    let is_release = request.action == SnapshotAction::Delete && info.author == SnapshotAuthor::Mirror(user.clone());
+    // A mirror releases a snapshot in each round.
+    if !is_release {
+        record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
+    }
+    let checkpoint = ROOTS.referred(&tx.state, root)?.target().and_then(|target| target.checkpoint);
     match request.action {
+        SnapshotAction::Delete if checkpoint.is_some_and(|checkpoint| checkpoint.number == info.number) => {
+            Err(MirrorRefusal::IsCheckpoint.into())
+        }
         SnapshotAction::Delete
-            if !tx.request.is_privileged && info.author != SnapshotAuthor::User(tx.request.user.clone()) =>
+            if !tx.request.is_privileged && !is_release && info.author != SnapshotAuthor::User(user) =>
         {
             Err(SnapshotRefusal::NotOwn.into())
         }
@@ -104,6 +114,23 @@ pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), State
     tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
     tx.put(DELETED_SNAPSHOTS, (info.root, info.number), &());
     Ok(())
+}
+
+/// Gives a snapshot a free name.
+pub fn rename(tx: &mut Transaction<'_>, number: CommitNumber, name: String) -> Result<(), StateError> {
+    let info = SNAPSHOTS.referred(&tx.state, number)?;
+    let mut record = ROOTS.referred(&tx.state, info.root)?;
+    touch(tx, &mut record);
+    tx.put(ROOTS, info.root, &record);
+    tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
+    tx.put(SNAPSHOT_NAMES, (info.root, name.clone()), &number);
+    tx.put(SNAPSHOTS, number, &SnapshotInfo { name, ..info });
+    Ok(())
+}
+
+/// Keeps the checkpoint of a mirror under a name of its own.
+pub fn retire(tx: &mut Transaction<'_>, number: CommitNumber) -> Result<(), StateError> {
+    rename(tx, number, SnapshotInfo::name_for_mirror(number))
 }
 
 fn touch(tx: &Transaction<'_>, record: &mut RootRecord) {

@@ -4,13 +4,13 @@
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX};
-use crate::meta::inode::{description, inodes, mark, past, usage};
+use crate::meta::inode::{description, fence, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::path;
 use crate::model::{
-    FileTarget, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY, SnapshotRefusal, SnapshotSchedule,
+    FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY, SnapshotRefusal, SnapshotSchedule,
 };
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
@@ -51,17 +51,18 @@ fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, Roo
     if let Some(record) = tx.get(ROOTS, root)? {
         return Ok((root, record));
     }
-    let (is_user, below) = (!tx.request.is_privileged, usage::of_tree(&tx.state, root)?);
+    if fence::mirrors_above(&tx.state, root)?.iter().any(|(_, mirror)| mirror.target().is_some()) {
+        return Err(MirrorRefusal::NestedRoot.into());
+    }
+    let is_user = !tx.request.is_privileged;
     if *tx.counters.snapshot_roots >= SNAPSHOT_ROOTS_MAX / (1 + u64::from(is_user))
         || is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX
     {
         return Err(SnapshotRefusal::TooManyRoots.into());
     }
     let mut levels = past::find_roots(&tx.state, root)?.len();
-    for inner in if below.marked > 0 { ROOTS.range(..).keys(&tx.state, usize::MAX)? } else { Vec::new() } {
-        if path::find_above(&tx.state, inner, |above, _| (above == root).then_some(()))?.is_some() {
-            levels = levels.max(past::find_roots(&tx.state, inner)?.len());
-        }
+    for inner in below(tx, root)? {
+        levels = levels.max(past::find_roots(&tx.state, inner)?.len());
     }
     if levels + usize::from(is_user) >= SNAPSHOT_NESTING_MAX {
         return Err(SnapshotRefusal::TooDeep.into());
@@ -71,7 +72,7 @@ fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, Roo
             return Err(SnapshotRefusal::NameInUse.into());
         }
     }
-    let unchecked_from = (root != InodeId::ROOT && below.linked > 0).then_some(InodeId(0));
+    let unchecked_from = (root != InodeId::ROOT && usage::of_tree(&tx.state, root)?.linked > 0).then_some(InodeId(0));
     let record = RootRecord {
         user: is_user.then(|| tx.request.user.clone()),
         since: tx.counters.time,
@@ -82,6 +83,16 @@ fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, Roo
     *tx.counters.snapshot_roots += 1;
     mark::change(tx, root, |marks| *marks.has_snapshots = true)?;
     Ok((root, record))
+}
+
+/// Returns the other roots below a directory.
+pub fn below(tx: &Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, MetadataError> {
+    let (has_marked, mut inner) = (usage::of_tree(&tx.state, directory)?.marked > 0, Vec::new());
+    for root in if has_marked { ROOTS.range(..).keys(&tx.state, usize::MAX)? } else { Vec::new() } {
+        let found = path::find_above(&tx.state, root, |above, _| (above == directory).then_some(root))?;
+        inner.extend(found.filter(|_| root != directory));
+    }
+    Ok(inner)
 }
 
 /// Returns the roots that the caller has made as an ordinary user.
@@ -123,9 +134,10 @@ fn check_links(
     Ok((crossing, None))
 }
 
-/// Returns true if a root has no snapshot, no schedule and no past row.
+/// Returns true if a root has no snapshot, no schedule, no role and no past row.
 pub fn is_unused(view: &dyn StateReader, root: InodeId, record: &RootRecord) -> Result<bool, StateError> {
     Ok(record.snapshots.is_empty()
+        && record.mirror.is_none()
         && record.schedule == SnapshotSchedule::default()
         && first_deleted(view, root, CommitNumber(0))?.is_none())
 }

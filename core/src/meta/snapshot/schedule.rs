@@ -93,7 +93,8 @@ fn is_due(record: &RootRecord, now: ClusterTime, wall: WallTime) -> bool {
     let Some((shortest, _)) = record.schedule.tiers().next() else { return false };
     let is_next =
         |last| shortest.period(last) != shortest.period(wall) && now.since(record.since) >= shortest.length() / 2;
-    record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_next)
+    let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
+    is_complete && record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_next)
 }
 
 fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {

@@ -8,7 +8,7 @@ use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateO
 use crate::model::CredentialId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A transaction on the metadata state: the state with uncommitted changes, and the counters.
 #[derive(Clone)]
@@ -25,6 +25,8 @@ pub struct Transaction<'v> {
     pub usage: UsageChanges,
     /// The roots of snapshots at and above the directories for which they were looked up.
     pub roots_above: BTreeMap<InodeId, Vec<InodeId>>,
+    /// The roots in which names, bytes or attributes have changed.
+    pub changed_roots: BTreeSet<InodeId>,
     /// The counters before the transaction.
     stored: Counters,
 }
@@ -64,6 +66,7 @@ impl<'v> Transaction<'v> {
             request: RequestOrigin::default(),
             usage: UsageChanges::default(),
             roots_above: BTreeMap::new(),
+            changed_roots: BTreeSet::new(),
             stored,
         })
     }

@@ -60,3 +60,9 @@ impl From<crate::model::SnapshotRefusal> for MetadataError {
         Refusal::from(refusal).into()
     }
 }
+
+impl From<crate::model::MirrorRefusal> for MetadataError {
+    fn from(refusal: crate::model::MirrorRefusal) -> MetadataError {
+        Refusal::from(refusal).into()
+    }
+}

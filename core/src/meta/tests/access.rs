@@ -47,7 +47,7 @@ impl Machine {
     }
 
     /// Runs a step as another client.
-    fn by<T>(&mut self, user: &'static str, step: impl FnOnce(&mut Machine) -> T) -> T {
+    pub fn by<T>(&mut self, user: &'static str, step: impl FnOnce(&mut Machine) -> T) -> T {
         let before = std::mem::replace(&mut self.user, user);
         let result = step(self);
         self.user = before;

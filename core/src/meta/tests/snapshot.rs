@@ -22,7 +22,7 @@ impl Machine {
         self.once(CreateSnapshot { directory: by_name(directory), name: name.to_owned() })
     }
 
-    fn act(&mut self, directory: &str, name: &str, action: SnapshotAction) -> Result<(), Refusal> {
+    pub(super) fn act(&mut self, directory: &str, name: &str, action: SnapshotAction) -> Result<(), Refusal> {
         self.once(ChangeSnapshot { directory: by_name(directory), name: name.to_owned(), action })
     }
 
@@ -87,7 +87,7 @@ impl Machine {
         self.rows_of(PAST.number())
     }
 
-    fn snapshot_names(&self, directory: &str) -> Vec<String> {
+    pub(super) fn snapshot_names(&self, directory: &str) -> Vec<String> {
         let all = self.access().list_snapshots(&ListSnapshots { directory: by_name(directory), after: None }).unwrap();
         all.into_iter().map(|info| info.name).collect()
     }

@@ -4,7 +4,7 @@ use super::path::NameLookup;
 use super::{deleted, entries, path, removal, versioning};
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{bucket, description, hold, inodes, mark, past, trash, usage};
+use crate::meta::inode::{bucket, description, fence, hold, inodes, mark, past, trash, usage};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
@@ -65,7 +65,9 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     record.place = match record.place {
         InodePlace::Linked { count: LINKS_MAX.., .. } => return Err(Refusal::TooManyLinks.into()),
         InodePlace::Linked { first, count } => {
-            mark::check_same(&tx.state, first.directory, link.directory)?;
+            if !fence::is_round_in(tx, first.directory, link.directory)? {
+                mark::check_same(&tx.state, first.directory, link.directory)?;
+            }
             usage::add_link(tx, id, link);
             InodePlace::Linked { first, count: count + 1 }
         }

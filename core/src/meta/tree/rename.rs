@@ -3,7 +3,7 @@
 use super::path::NameLookup;
 use super::{entries, path, removal};
 use crate::id::InodeId;
-use crate::meta::inode::{bucket, description, inodes, mark, usage};
+use crate::meta::inode::{bucket, description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
@@ -30,7 +30,9 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         Some((_, target)) if target == source => return Ok(moved(id, to, inodes::referred(&tx.state, id)?)),
         Some((link, target)) => drop(removal::unlink(tx, &link, target, RemovalReason::Replaced, to.parents)?),
     }
-    mark::check_move(&tx.state, id, old.directory, directory)?;
+    if !fence::is_round_in(tx, old.directory, directory)? {
+        mark::check_move(&tx.state, id, old.directory, directory)?;
+    }
     entries::remove(tx, &old, source, from.parents)?;
     let record = relink(tx, source, &old, to)?;
     removal::prune(tx, old.directory)?;

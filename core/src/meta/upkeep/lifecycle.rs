@@ -7,14 +7,14 @@ use crate::id::{CommitNumber, InodeId};
 use crate::limit::{COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, MULTIPART_IDLE_DAYS};
 use crate::meta::commit::multipart;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{bucket, retention};
+use crate::meta::inode::{bucket, fence, retention};
 use crate::meta::object::deletion;
 use crate::meta::object::listing::VersionWalk;
 use crate::meta::record::MultipartRecord;
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, MULTIPARTS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object::{self, FoundObject};
-use crate::meta::tree::versioning;
+use crate::meta::tree::{path, versioning};
 use crate::model::{
     LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey, ObjectVersion, TAG_ATTRIBUTE,
 };
@@ -202,6 +202,9 @@ impl Rules {
 
     /// Returns true if a current file is to be deleted, or an older version or a delete marker is to be removed.
     fn ends_version(&self, tx: &Transaction<'_>, key: &ObjectKey, found: &FoundObject) -> Result<bool, MetadataError> {
+        if *tx.counters.mirrors > 0 && fence::is_read_only(&tx.state, path::last_directory(&tx.state, &key.path())?)? {
+            return Ok(false);
+        }
         let mut rules = self.enabled.iter().filter(|rule| selects(&rule.filter, key, found));
         let Some((number, row)) = &found.row else {
             return Ok(found.since().is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));

@@ -15,6 +15,7 @@ use crate::meta::commit::upload::UploadRecords;
 use crate::meta::inode::{reservation, usage};
 use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord};
 use crate::meta::session::lifetime;
+use crate::meta::snapshot::role;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
 use crate::model::{Decision, Event, RecoveryAdmin};
@@ -53,6 +54,7 @@ pub fn begin_history(
     let mut record = tx.cluster()?;
     reservation::end_all(&mut tx)?;
     lifetime::end_all(&mut tx)?;
+    role::doubt_all(&mut tx)?;
     host::forget_recent(&mut tx)?;
     returned_lists::await_all(&mut tx, now)?;
     let counters = &mut tx.counters;

@@ -11,11 +11,17 @@ pub fn check(state: &Memory) {
     let [mut rows, mut index, mut numbered] = [(); 3].map(|()| BTreeSet::new());
     let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
     let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), (0, 0));
+    let (mut mirrors, mut checkpoints) = (0, BTreeSet::new());
     for (key, value) in &state.pairs {
         match inspect::record(key, value).unwrap().unwrap() {
-            StateRecord::Counters((), counters) => counted = (*counters.snapshot_roots, *counters.snapshot_bytes),
+            StateRecord::Counters((), counters) => {
+                counted = (*counters.snapshot_roots, *counters.snapshot_bytes);
+                mirrors -= counters.mirrors.cast_signed();
+            }
             StateRecord::Root(root, record) => {
                 roots.insert(root);
+                mirrors += i64::from(record.mirror.is_some());
+                checkpoints.extend(record.target().and_then(|target| Some((root, target.checkpoint?.number))));
                 listed.extend(record.snapshots.into_iter().map(|number| (root, number)));
             }
             StateRecord::Inode(id, record) if past::is_root(&record) => marked.extend([id]),
@@ -44,6 +50,7 @@ pub fn check(state: &Memory) {
     }
     assert_eq!((&roots, roots.len() as u64), (&marked, counted.0));
     assert_eq!((&listed, &listed, &rows, &rows, &needed), (&snapshots, &named, &index, &numbered, &uses));
+    assert!(mirrors == 0 && checkpoints.is_subset(&listed));
     assert!(listed.is_disjoint(&deleted) && deleted.iter().all(|(root, _)| roots.contains(root)));
     assert!(
         rows.iter().all(|(root, number, _)| listed.contains(&(*root, *number)) || deleted.contains(&(*root, *number)))

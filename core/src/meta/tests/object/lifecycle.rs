@@ -94,3 +94,23 @@ fn a_moved_file_expires_as_if_it_were_new() {
         assert_eq!(bucket.versions().len(), left, "after {days} more days");
     }
 }
+
+#[test]
+fn nothing_expires_in_a_read_only_root() {
+    let mut bucket = Bucket::new();
+    bucket
+        .change(BucketChange::Lifecycle(vec![LifecycleRule { expiry: Some(ObjectExpiry::Days(1)), ..rule() }]))
+        .unwrap();
+    for key in ["a", "demoted/b"] {
+        bucket.put(key, 1);
+    }
+    for change in [MirrorChange::Allow("alice".to_owned()), MirrorChange::Demote] {
+        bucket
+            .machine
+            .as_admin(|machine| machine.once(ChangeMirror { directory: by_name("pics/demoted"), change }))
+            .unwrap();
+    }
+    bucket.machine.wait(DAY_MS);
+    bucket.expire();
+    assert!(bucket.machine.stat("pics/a").is_err() && bucket.machine.stat("pics/demoted/b").is_ok());
+}

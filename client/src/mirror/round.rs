@@ -1,0 +1,199 @@
+//! Runs one round: chooses its goal, keeps its session alive, and releases the snapshots that no round needs any more.
+
+use super::walk::Walk;
+use super::{MirrorError, Mirrors};
+use crate::client::Client;
+use crate::error::{ErrorKind, Subject};
+use crate::session::Sessions;
+use crate::snapshot::{RollbackRequest, Snapshots};
+use crate::tree::Tree;
+use dfs_core::id::{CommitNumber, SnapshotId};
+use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
+use dfs_core::mirror::ChangedNames;
+use dfs_core::wire::metadata::{
+    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, MirrorGoal, MirrorRefusal, RoundStep, SnapshotAction,
+    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The pause after a renewal of the session got no reply.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a round may keep in memory, and may have to repeat.
+#[derive(Clone, Copy, Debug)]
+pub struct RoundLimits {
+    /// A large file is committed after this many bytes, and resumes from there. Not zero.
+    pub piece_bytes: u64,
+    /// If the differences between two snapshots need more bytes of memory, the round compares all names instead.
+    pub differences_bytes: usize,
+}
+
+impl Default for RoundLimits {
+    fn default() -> RoundLimits {
+        RoundLimits { piece_bytes: 256 << 20, differences_bytes: 64 << 20 }
+    }
+}
+
+/// What rounds have done. It can be read while one runs.
+#[derive(Debug, Default)]
+pub struct RoundProgress {
+    /// The number of names that were compared.
+    pub names: AtomicU64,
+    /// The bytes of files that were copied.
+    pub bytes: AtomicU64,
+}
+
+/// The directory at the source.
+struct SourceRoot<'c> {
+    tree: &'c Tree,
+    directory: FileTarget,
+    /// The author of the snapshots of this mirror.
+    author: SnapshotAuthor,
+}
+
+impl SourceRoot<'_> {
+    async fn snapshots(&self) -> Result<Vec<SnapshotInfo>, MirrorError> {
+        self.tree.snapshots_of(&self.directory).await.map_err(MirrorError::Source)
+    }
+
+    /// Deletes the snapshots of this mirror before a checkpoint. A later one may be the goal of another run. Returns those that stay.
+    async fn release_before(
+        &self,
+        mut all: Vec<SnapshotInfo>,
+        checkpoint: CommitNumber,
+    ) -> Result<Vec<SnapshotInfo>, MirrorError> {
+        all.retain(|info| info.author == self.author);
+        let old = Vec::from_iter(all.extract_if(.., |info| info.number < checkpoint && !info.is_held));
+        for SnapshotInfo { name, .. } in old {
+            let request = ChangeSnapshot { directory: self.directory.clone(), name, action: SnapshotAction::Delete };
+            match self.tree.ask_once(request, Subject::Cluster).await {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(MirrorError::Source(error)),
+                _ => {}
+            }
+        }
+        Ok(all)
+    }
+
+    /// Takes a snapshot. If earlier runs have taken too many that they never recorded, returns the newest one of those.
+    async fn next_goal(&self, own: &[SnapshotInfo], base: CommitNumber) -> Result<MirrorGoal, MirrorError> {
+        if let Some(newest) = own.last().filter(|newest| own.len() >= MIRROR_SNAPSHOTS_MAX && newest.number > base) {
+            return Ok(MirrorGoal { id: newest.id, time: newest.time, is_last: false });
+        }
+        let request = TakeMirrorSnapshot { directory: self.directory.clone() };
+        self.tree.ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)
+    }
+}
+
+fn with_id(all: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
+    all.iter().rfind(|info| info.id == id).cloned()
+}
+
+impl Mirrors {
+    /// Finishes the open round, or else copies the present state of the source. Returns the snapshot of the source that
+    /// [`LATEST_SNAPSHOT`] then equals. The future can be dropped at any time; the next call resumes.
+    ///
+    /// # Errors
+    /// Any name that cannot be copied fails the round.
+    pub async fn run_round(
+        &self,
+        source: &Client,
+        limits: RoundLimits,
+        progress: &RoundProgress,
+    ) -> Result<MirrorGoal, MirrorError> {
+        let status = self.show().await?;
+        let mirror = status.mirror.ok_or(MirrorRefusal::NotTarget)?;
+        let mut role = mirror.target().cloned().ok_or(MirrorRefusal::NotTarget)?;
+        if mirror.is_unconfirmed || role.is_paused {
+            return Err(if mirror.is_unconfirmed { MirrorRefusal::Unconfirmed } else { MirrorRefusal::Paused }.into());
+        }
+        let author = SnapshotAuthor::Mirror(source.identity().name.clone());
+        let root = SourceRoot { tree: source.tree(), directory: FileTarget::Inode(role.source.root), author };
+        let all = root.snapshots().await;
+        if source.cluster_id().is_some_and(|cluster| cluster != role.source.cluster) {
+            return Err(MirrorError::OtherSource);
+        }
+        let all = all?;
+        let has_lost_goal = role.round.as_ref().is_some_and(|round| with_id(&all, round.goal.id).is_none());
+        let base =
+            role.checkpoint.map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
+        if has_lost_goal && base.is_none() {
+            return Err(MirrorError::NoCommonSnapshot);
+        } else if has_lost_goal || role.is_restoring() {
+            self.restore().await?;
+            role = TargetRole { round: None, ..role };
+        }
+        let first = base.as_ref().map_or(CommitNumber(0), |base| base.number);
+        let own = root.release_before(all, first).await?;
+        let goal = match &role.round {
+            Some(round) => round.goal,
+            None => root.next_goal(&own, first).await?,
+        };
+        let all = root.snapshots().await?;
+        let wanted = with_id(&all, goal.id).ok_or(MirrorRefusal::Superseded)?;
+        let begin = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
+        let copy = async |own: Snapshots| {
+            // A restore takes the checkpoint again. From now on it cannot change before this session has lost the round.
+            let checkpoint = self.role().await?.checkpoint;
+            let differences = match &base {
+                Some(base) => (root.tree)
+                    .differences(&root.directory, (&base.name, Some(&wanted.name)), limits.differences_bytes)
+                    .await
+                    .map_err(MirrorError::Source)?,
+                None => None,
+            };
+            let changed = differences.map(|differences| ChangedNames::new(&differences));
+            let base = base.as_ref().zip(checkpoint).map(|(base, checkpoint)| [base.number, checkpoint.number]);
+            let trees = [root.tree.clone(), own.tree];
+            Walk::new(trees, (status.place.root, goal, &wanted), base, changed, (limits, progress)).run().await
+        };
+        self.in_round(begin, copy).await?;
+        root.release_before(all, wanted.number).await?;
+        Ok(goal)
+    }
+
+    /// Undoes the open round.
+    pub(super) async fn restore(&self) -> Result<(), MirrorError> {
+        let request = RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
+        let restore =
+            async |own: Snapshots| own.roll_back(&request, &|| ()).await?.check().map_err(MirrorError::Snapshots);
+        self.in_round(RoundStep::Restore, restore).await
+    }
+
+    /// Opens a session, gives the round to it, and completes the round if `work` succeeds.
+    async fn in_round(
+        &self,
+        first: RoundStep,
+        work: impl AsyncFnOnce(Snapshots) -> Result<(), MirrorError>,
+    ) -> Result<(), MirrorError> {
+        let sessions = Sessions(&self.0.tree.client);
+        let session = sessions.open("mirror").await?;
+        let tree = self.0.tree.in_operation(self.0.tree.operation()).in_session(Some(session.id()));
+        let directory = self.0.target();
+        let advance =
+            |step| tree.ask_once(AdvanceMirror { directory: directory.clone(), step }, Subject::File(&directory));
+        let round = async {
+            advance(first).await?;
+            Box::pin(work(Snapshots { tree: tree.clone(), ..self.0.clone() })).await?;
+            Ok(advance(RoundStep::Complete).await?)
+        };
+        let renewals = async {
+            loop {
+                match session.renew().await {
+                    Ok(lease) => sleep(lease / 4).await,
+                    Err(error) if error.kind() == ErrorKind::Unavailable => sleep(RENEWAL_PAUSE).await,
+                    Err(error) => break error,
+                }
+            }
+        };
+        let outcome: Result<(), MirrorError> = tokio::select! {
+            biased;
+            outcome = round => outcome,
+            error = renewals => Err(error.into()),
+        };
+        // If this fails, the session expires.
+        let _ = sessions.end(session.id()).await;
+        outcome
+    }
+}

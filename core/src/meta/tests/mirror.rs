@@ -1,0 +1,380 @@
+//! Roles in mirrors: what a read-only root refuses, rounds, switches and recoveries.
+
+use super::access::user;
+use super::quota::{bytes, excess};
+use super::recovery::recover;
+use super::*;
+use crate::id::{SessionId, SnapshotId};
+use crate::limit::MIRROR_SNAPSHOTS_MAX;
+use MirrorChange::{Allow, Confirm, Demote, Pause, Promote, Remove, Resume};
+use MirrorRefusal::{
+    Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused, ReadOnly, RoundOpen,
+    Superseded, TooManySnapshots, Unconfirmed,
+};
+
+const HOUR_MS: u64 = 60 * 60 * 1000;
+/// The user of all mirrors.
+const SITE: &str = "site";
+
+fn goal(id: u64) -> MirrorGoal {
+    MirrorGoal { id: SnapshotId(id), time: WallTime(id), is_last: false }
+}
+
+fn refused<T>(refusal: MirrorRefusal) -> Result<T, Refusal> {
+    Err(refusal.into())
+}
+
+fn add(common: Option<SnapshotId>, keep: Option<&str>) -> MirrorChange {
+    let source = MirrorSource { cluster: ClusterId(2), root: InodeId(7) };
+    MirrorChange::Add(NewTarget { source, user: SITE.to_owned(), common, keep: keep.map(str::to_owned) })
+}
+
+impl Machine {
+    fn change_role(&mut self, change: MirrorChange) -> Result<(), Refusal> {
+        self.by(ADMIN, |machine| machine.once(ChangeMirror { directory: by_name("r"), change }))
+    }
+
+    fn target(&self) -> TargetRole {
+        let status = self.access().show_mirror(&ShowMirror { directory: by_name("r") }).unwrap();
+        status.mirror.unwrap().target().unwrap().clone()
+    }
+
+    /// Runs requests of the mirror, in a session.
+    fn in_session<T>(&mut self, session: SessionId, requests: impl FnOnce(&mut Machine) -> T) -> T {
+        self.session = Some(session);
+        let result = self.by(SITE, requests);
+        self.session = None;
+        result
+    }
+
+    fn step(&mut self, session: SessionId, step: RoundStep) -> Result<(), Refusal> {
+        self.in_session(session, |machine| machine.once(AdvanceMirror { directory: by_name("r"), step }))
+    }
+
+    fn open_session(&mut self) -> SessionId {
+        self.by(SITE, |machine| machine.once(OpenSession { label: String::new() })).unwrap()
+    }
+
+    fn begin(&mut self, goal: MirrorGoal) -> Result<SessionId, Refusal> {
+        let (session, from) = (self.open_session(), self.target().checkpoint.map(|it| it.goal.id));
+        self.step(session, RoundStep::Begin { from, goal }).map(|()| session)
+    }
+
+    fn run_round(&mut self, goal: MirrorGoal, requests: impl FnOnce(&mut Machine)) -> Result<(), Refusal> {
+        let session = self.begin(goal)?;
+        self.in_session(session, requests);
+        self.step(session, RoundStep::Complete)
+    }
+
+    fn take_for_mirror(&mut self) -> Result<MirrorGoal, Refusal> {
+        self.by(SITE, |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }))
+    }
+
+    fn create_empty(&mut self, text: &str) -> Result<(), Refusal> {
+        self.send(whole(text, Expect::Absent, 0)).map(drop)
+    }
+}
+
+/// Returns a cluster with the empty directory `r`, on which the user of the mirror has these rights.
+fn with_root(rights: &str) -> Machine {
+    let mut machine = Machine::checked();
+    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
+    machine.make_directory(1, "r").unwrap();
+    // The tests open all uploads in the root of the tree.
+    machine.grant(if rights.contains("write") { "/" } else { "r" }, user(SITE), rights).unwrap();
+    machine
+}
+
+fn fill(machine: &mut Machine) {
+    machine.make_directory(2, "r/d").unwrap();
+    machine.make_directory(3, "r/empty").unwrap();
+    let file = machine.send(whole("r/d/a", Expect::Absent, 30)).unwrap();
+    machine.send(write(&file, 10..20)).unwrap();
+    machine.send(whole("r/gone", Expect::Absent, 1)).unwrap();
+    machine.remove("r/gone");
+}
+
+/// Returns a cluster whose target `r` has completed the round with the goal 1.
+fn with_target() -> Machine {
+    let mut machine = with_root("list,read,write");
+    machine.change_role(add(None, None)).unwrap();
+    machine.run_round(goal(1), fill).unwrap();
+    machine
+}
+
+fn with_source() -> Machine {
+    let mut machine = with_root("list,read");
+    fill(&mut machine);
+    machine.change_role(Allow(SITE.to_owned())).unwrap();
+    machine
+}
+
+#[test]
+fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
+    type Change = fn(&mut Machine, &FileInfo) -> Result<(), Refusal>;
+    let changes: [Change; 15] = [
+        |machine, _| machine.send(whole("r/new", Expect::Absent, 1)).map(drop),
+        |machine, _| machine.send(whole("r/d/a", Expect::Any, 1)).map(drop),
+        |machine, file| machine.send(write(file, 0..1)).map(drop),
+        |machine, file| machine.send(punch(file, 0..1)).map(drop),
+        |machine, _| machine.delete(9, "r/d/a").map(drop),
+        |machine, _| machine.rename(9, "r/d/a", "out").map(drop),
+        |machine, _| machine.rename(9, "r/d", "r/e").map(drop),
+        |machine, file| machine.link(file.inode, "r/b").map(drop),
+        |machine, _| machine.link(machine.deleted_files()[0].inode, "r/gone").map(drop),
+        |machine, _| machine.make_directory(9, "r/e").map(drop),
+        |machine, _| machine.remove_directory(9, "r/empty", false),
+        |machine, _| machine.remove_directory(9, "r/d", true),
+        |machine, _| {
+            let change = AttributeChange { mode: Some(0o700.into()), ..AttributeChange::default() };
+            machine.once(SetAttributes { target: by_name("r"), change, extended: None }).map(drop)
+        },
+        |machine, _| {
+            let extended = Some(ExtendedChange { name: "user.a".to_owned(), value: Some(vec![1]) });
+            machine.once(SetAttributes { target: by_name("r/d/a"), change: Default::default(), extended }).map(drop)
+        },
+        |machine, _| machine.create(create_request(9, "r/new"), &[1, 2, 3]).map(drop),
+    ];
+    let mut demoted = with_source();
+    demoted.change_role(Demote).unwrap();
+    let mut during_round = with_target();
+    during_round.begin(goal(2)).unwrap();
+    for mut machine in [with_target(), during_round, demoted] {
+        let file = machine.stat("r/d/a").unwrap();
+        for (number, change) in changes.into_iter().enumerate() {
+            assert_eq!(change(&mut machine, &file), refused(ReadOnly), "{number}");
+            assert_eq!(change(&mut with_source(), &file), Ok(()), "{number}");
+        }
+        machine.send(merge_of(&file, 0..30)).unwrap();
+        machine.grant("/", user("alice"), "all").unwrap();
+        assert_eq!(machine.by("alice", |machine| machine.send(merge_of(&file, 0..30))), refused(ReadOnly));
+        machine.grant("r/d", user("alice"), "all").unwrap();
+        machine.set_quota("r/empty", bytes(1));
+        machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(2) }).unwrap();
+        machine.rename(10, "r", "elsewhere/r").unwrap();
+        machine.expire_all();
+        assert_eq!(machine.deleted_files(), []);
+    }
+}
+
+#[test]
+fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
+    let mut machine = with_target();
+    let create = |machine: &mut Machine, session| machine.in_session(session, |machine| machine.create_empty("r/new"));
+    let [old, new] = [(); 2].map(|()| machine.begin(goal(2)).unwrap());
+    assert_eq!(
+        (create(&mut machine, old), machine.step(old, RoundStep::Complete)),
+        (refused(ReadOnly), refused(Superseded))
+    );
+    machine.change_role(Pause).unwrap();
+    assert_eq!((create(&mut machine, new), machine.begin(goal(2))), (refused(ReadOnly), refused(Paused)));
+    machine.change_role(Resume).unwrap();
+    let last = machine.begin(goal(2)).unwrap();
+    machine.step(last, RoundStep::Complete).unwrap();
+    assert_eq!(create(&mut machine, last), refused(ReadOnly));
+    assert_eq!(machine.step(old, RoundStep::Begin { from: Some(SnapshotId(1)), goal: goal(3) }), refused(Superseded));
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    assert_eq!(machine.step(last, RoundStep::Begin { from: Some(SnapshotId(2)), goal: goal(3) }), refused(NotTarget));
+}
+
+#[test]
+fn an_open_round_is_finished_or_restored_before_anything_else() {
+    let mut machine = with_target();
+    let session = machine.begin(goal(2)).unwrap();
+    assert_eq!(machine.begin(goal(3)), refused(RoundOpen));
+    assert_eq!(machine.take("r", "half"), refused(RoundOpen));
+    assert_eq!(
+        [Promote { is_forced: true }, Remove].map(|it| machine.change_role(it)),
+        [(); 2].map(|()| refused(RoundOpen))
+    );
+    let work = format!("r/{}", goal(2).work_directory());
+    machine.in_session(session, |machine| machine.make_directory(9, &work)).unwrap();
+    assert_eq!(machine.step(session, RoundStep::Complete), refused(RoundOpen));
+    machine.in_session(session, |machine| machine.remove_directory(10, &work, false)).unwrap();
+    machine.step(session, RoundStep::Restore).unwrap();
+    machine.step(session, RoundStep::Complete).unwrap();
+    assert_eq!(machine.target().checkpoint.unwrap().goal, goal(1));
+    machine.begin(goal(3)).unwrap();
+}
+
+#[test]
+fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
+    let mut machine = with_target();
+    assert_eq!(machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Delete), refused(IsCheckpoint));
+    machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Hold).unwrap();
+    let held = SnapshotInfo::name_for_mirror(machine.target().checkpoint.unwrap().number);
+    (2..=3).for_each(|id| machine.run_round(goal(id), |_| ()).unwrap());
+    let all = machine.access().list_snapshots(&ListSnapshots { directory: by_name("r"), after: None }).unwrap();
+    assert_eq!(Vec::from_iter(all.iter().map(|it| (&it.name[..], it.id.0))), [(&held[..], 1), (LATEST_SNAPSHOT, 3)]);
+    assert_eq!(machine.take("r", "mirror-99"), Err(SnapshotRefusal::InvalidName.into()));
+}
+
+#[test]
+fn the_schedule_of_a_target_takes_only_complete_rounds() {
+    let mut machine = with_target();
+    let schedule = SnapshotSchedule { hourly: 2, ..SnapshotSchedule::default() };
+    machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
+    let session = machine.begin(goal(2)).unwrap();
+    machine.wait(HOUR_MS);
+    machine.apply(RunSchedule { root: machine.inode("r") }).unwrap();
+    assert_eq!(machine.snapshot_names("r"), [LATEST_SNAPSHOT]);
+    machine.step(session, RoundStep::Complete).unwrap();
+    let scheduled = machine.snapshot_names("r")[1].clone();
+    for id in 3..9 {
+        machine.run_round(goal(id), |machine| drop(machine.delete(id.into(), "r/d/a"))).unwrap();
+    }
+    machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled}/d/a"))).unwrap();
+    assert!(machine.by(SITE, |machine| machine.act("r", &scheduled, SnapshotAction::Delete)).is_err());
+}
+
+#[test]
+fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
+    let mut machine = with_target();
+    machine.set_quota("r/d", bytes(50));
+    let (file, session) = (machine.stat("r/d/a").unwrap(), machine.begin(goal(2)).unwrap());
+    machine.in_session(session, |machine| {
+        machine.link(file.inode, "r/b").unwrap();
+        machine.rename(9, "r/b", "r/d/b").unwrap();
+        machine.create(CreateBlob { size_hint: Some(100), ..create_request(9, "r/d/large") }, &[1, 2, 3]).unwrap();
+        machine.send(whole("r/d/large", Expect::Absent, 100)).unwrap();
+        assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
+    });
+    assert_eq!(excess(machine.step(session, RoundStep::Complete)).limit, 50);
+    let mut restored = machine.clone();
+    restored.step(session, RoundStep::Restore).unwrap();
+    assert_eq!(excess(restored.step(session, RoundStep::Complete)).limit, 50);
+    machine.in_session(session, |machine| machine.remove("r/d/large"));
+    machine.step(session, RoundStep::Complete).unwrap();
+    machine.set_quota("r/d", bytes(1));
+    machine.run_round(goal(3), |machine| machine.create_empty("r/other").unwrap()).unwrap();
+}
+
+#[test]
+fn only_a_round_sets_facts_exactly() {
+    let mut machine = with_target();
+    let (inode, digests) = (machine.inode("r/d/a"), Some(Digests { etag: Etag::EMPTY, checksum: None }));
+    let facts = SetMirroredFacts {
+        inode,
+        attributes: FileTime(5).into(),
+        extended: Default::default(),
+        digests,
+        is_kept: true,
+    };
+    let outside = SetMirroredFacts { inode: machine.upload("out", 0).inode, ..facts.clone() };
+    assert_eq!(machine.once(facts.clone()), refused(Superseded));
+    let set = |machine: &mut Machine| {
+        assert_eq!([facts.clone(), outside.clone()].map(|facts| machine.once(facts)), [Ok(()), refused(Superseded)]);
+    };
+    machine.run_round(goal(2), set).unwrap();
+    let file = machine.access().stat(&by_name("r/.snapshots/latest/d/a")).unwrap();
+    let traced = machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
+    assert_eq!((file.attributes, &traced.name[..], traced.digests), (facts.attributes, &b"d/a"[..], facts.digests));
+    for inode in [outside.inode, InodeId::ROOT] {
+        assert_eq!(
+            machine.access().trace_inode(TraceInode { revision: Revision { inode, ..file.revision() } }).unwrap(),
+            None
+        );
+    }
+}
+
+#[test]
+fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {
+    let mut machine = with_source();
+    machine.take("r", "other").unwrap();
+    (0..MIRROR_SNAPSHOTS_MAX).for_each(|_| assert!(!machine.take_for_mirror().unwrap().is_last));
+    assert_eq!(machine.take_for_mirror(), refused(TooManySnapshots));
+    let names = machine.snapshot_names("r");
+    machine.by(SITE, |machine| {
+        assert!(machine.act("r", "other", SnapshotAction::Delete).is_err() && machine.delete(9, "r/d/a").is_err());
+        assert!(machine.act("r", &names[1], SnapshotAction::Hold).is_err());
+        machine.act("r", &names[1], SnapshotAction::Delete).unwrap();
+    });
+    machine.grant("r", user("alice"), "all").unwrap();
+    let by_alice = machine.by("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
+    assert_eq!(by_alice, refused(OtherUser));
+    machine.change_role(Demote).unwrap();
+    assert!(machine.take_for_mirror().unwrap().is_last);
+}
+
+#[test]
+fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
+    let (mut target, mut source) = (with_target(), with_source());
+    source.change_role(Demote).unwrap();
+    for machine in [&mut target, &mut source] {
+        assert_eq!(machine.change_role(Promote { is_forced: false }), refused(NeedsForce));
+    }
+    assert_eq!(source.change_role(Remove), refused(NeedsForce));
+    target.run_round(MirrorGoal { is_last: true, ..goal(2) }, |_| ()).unwrap();
+    target.change_role(Promote { is_forced: false }).unwrap();
+    source.change_role(Promote { is_forced: true }).unwrap();
+    for machine in [&mut target, &mut source] {
+        machine.create_empty("r/new").unwrap();
+    }
+}
+
+#[test]
+fn a_failback_keeps_what_only_this_site_has() {
+    let mut machine = with_source();
+    let common = Some(machine.take_for_mirror().unwrap().id);
+    assert_eq!(machine.change_role(add(None, Some("lost"))), refused(NotEmpty));
+    machine.send(merge_of(&machine.stat("r/d/a").unwrap(), 0..30)).unwrap();
+    machine.grant("r/d", user("alice"), "all").unwrap();
+    let mut unchanged = machine.clone();
+    unchanged.change_role(add(common, None)).unwrap();
+    assert_eq!(unchanged.target().round, None);
+    machine.create_empty("r/late").unwrap();
+    assert_eq!(machine.change_role(add(common, None)), refused(Diverged));
+    machine.change_role(add(common, Some("lost"))).unwrap();
+    machine.access().stat(&by_name("r/.snapshots/lost/late")).unwrap();
+    assert_eq!(machine.act("r", "lost", SnapshotAction::Delete), Err(SnapshotRefusal::Held.into()));
+    machine.grant("r", user(SITE), "write").unwrap();
+    assert!(machine.target().is_restoring() && machine.begin(goal(2)) == refused(RoundOpen));
+}
+
+#[test]
+fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
+    let (mut source, mut target) = (with_source(), with_target());
+    for machine in [&mut source, &mut target] {
+        recover(machine, 1_800_000_000);
+    }
+    source.change_role(Allow(SITE.to_owned())).unwrap();
+    target.change_role(Resume).unwrap();
+    let results = |source: &mut Machine, target: &mut Machine| {
+        [source.create_empty("r/new"), source.take_for_mirror().map(drop), target.begin(goal(2)).map(drop)]
+    };
+    assert_eq!(results(&mut source, &mut target), [(); 3].map(|()| refused(Unconfirmed)));
+    for machine in [&mut source, &mut target] {
+        machine.change_role(Confirm).unwrap();
+    }
+    assert_eq!(results(&mut source, &mut target), [Ok(()), Ok(()), Ok(())]);
+}
+
+#[test]
+fn a_target_has_no_nested_root_and_no_versioning() {
+    let mut machine = with_target();
+    assert_eq!(machine.take("r/d", "s"), refused(NestedRoot));
+    let (owner, acl) = (Some(SITE.to_owned()), BucketAcl::new());
+    machine.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
+    machine.rename(9, "r", "pics/r").unwrap();
+    let create = CreateBucket { name: "pics".parse().unwrap(), owner, adopts: true, has_locking: false, acl };
+    let bucket = machine.once(create).unwrap().directory;
+    let enable = ChangeBucket { bucket, change: BucketChange::Versioning(Versioning::Enabled) };
+    assert_eq!(machine.once(enable.clone()), refused(MirrorRefusal::Versioning));
+    machine.rename(10, "pics/r", "r").unwrap();
+    machine.once(enable).unwrap();
+    assert_eq!(
+        machine.once(ChangeMirror { directory: by_name("pics"), change: add(None, None) }),
+        refused(MirrorRefusal::Versioning)
+    );
+    machine.change_role(Remove).unwrap();
+    machine.take("r/d", "s").unwrap();
+    assert_eq!(machine.change_role(add(Some(SnapshotId(1)), None)), refused(NestedRoot));
+}
+
+#[test]
+fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
+    let mut machine = Machine::checked();
+    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
+    machine.once(ChangeMirror { directory: FileTarget::Inode(InodeId::ROOT), change: add(None, None) }).unwrap();
+    assert_eq!(machine.create_empty("a"), refused(ReadOnly));
+}

@@ -1,0 +1,303 @@
+//! Mirrors. A root of one cluster, the *target*, follows the snapshots of a root of another one, the *source*. See ADR 0064.
+
+use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget};
+use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
+use crate::limit::{MIRROR_SNAPSHOTS_MAX, MIRROR_USERS_MAX};
+use crate::time::{ClusterTime, WallTime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The name of the snapshot that the last complete round has taken at a target.
+pub const LATEST_SNAPSHOT: &str = "latest";
+
+/// The part that a root has in a mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    /// Its role.
+    pub role: MirrorRole,
+    /// True from a recovery of the metadata until an administrator has set or confirmed the role. The sites may have switched
+    /// since the backup, so the root is read-only and paused.
+    pub is_unconfirmed: bool,
+}
+
+/// Whether a root is copied, or is the copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorRole {
+    /// Other clusters copy it.
+    Source(SourceRole),
+    /// It is a copy. Only the session of a round can change it.
+    Target(TargetRole),
+}
+
+/// The state of a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceRole {
+    /// The users that may take snapshots for their mirrors.
+    pub users: BTreeSet<String>,
+    /// True if it is read-only, for a planned switch.
+    pub is_demoted: bool,
+}
+
+/// The state of a target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetRole {
+    /// What it copies.
+    pub source: MirrorSource,
+    /// The user of this cluster that runs the rounds.
+    pub user: String,
+    /// True if that user may begin no round.
+    pub is_paused: bool,
+    /// The last complete round. While no round is open, the tree equals its snapshot.
+    pub checkpoint: Option<MirrorCheckpoint>,
+    /// The round that has begun, and is not complete.
+    pub round: Option<MirrorRound>,
+}
+
+/// Identifies a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorSource {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its directory there.
+    pub root: InodeId,
+}
+
+/// A snapshot of the source, as the goal of a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorGoal {
+    /// Its id. The checkpoint gets the same one.
+    pub id: SnapshotId,
+    /// When it was taken, by the clock of the source.
+    pub time: WallTime,
+    /// True if the source was demoted before. It then has all that was ever written there.
+    pub is_last: bool,
+}
+
+/// A round that is not complete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorRound {
+    /// What the tree is to become. With the goal of the checkpoint, the round restores that.
+    pub goal: MirrorGoal,
+    /// When the goal was first recorded.
+    pub began: ClusterTime,
+    /// The only session that can change the tree.
+    pub session: Option<SessionId>,
+    /// The directories whose quotas the round has exceeded. They are checked again at its end.
+    pub overdrawn: BTreeSet<InodeId>,
+}
+
+/// A complete round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorCheckpoint {
+    /// The snapshot of the source that it has copied.
+    pub goal: MirrorGoal,
+    /// When its goal was first recorded. The time since then is the lag.
+    pub began: ClusterTime,
+    /// The number of the snapshot [`LATEST_SNAPSHOT`].
+    pub number: CommitNumber,
+}
+
+/// Changes the role of a directory. Only an administrator can do that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeMirror {
+    /// The directory.
+    pub directory: FileTarget,
+    /// What to do.
+    pub change: MirrorChange,
+}
+
+/// What an administrator can do to a mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorChange {
+    /// Makes the directory a source for this user, who also needs the rights `list` and `read`.
+    Allow(String),
+    /// Makes the directory a target.
+    Add(NewTarget),
+    /// Stops the running round of a target, and allows no further one.
+    Pause,
+    /// Ends a pause.
+    Resume,
+    /// Makes a source read-only.
+    Demote,
+    /// Makes a target or a demoted source writable.
+    Promote {
+        /// If false, the directory must be a target whose checkpoint is the last state of its source.
+        is_forced: bool,
+    },
+    /// Confirms the role after a recovery.
+    Confirm,
+    /// Makes it an ordinary root. Its files and snapshots stay.
+    Remove,
+}
+
+/// What a new target needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewTarget {
+    /// What it copies.
+    pub source: MirrorSource,
+    /// See [`TargetRole::user`]. It needs the rights `list`, `read` and `write`.
+    pub user: String,
+    /// A snapshot that both sides have. Without one, the directory must be empty.
+    pub common: Option<SnapshotId>,
+    /// The name of a held snapshot for what was written since that. Without it, such changes are refused.
+    pub keep: Option<String>,
+}
+
+/// Takes a snapshot of a source, for the mirror of the caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeMirrorSnapshot {
+    /// The source.
+    pub directory: FileTarget,
+}
+
+/// Begins or completes a round. The key of the request must have a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceMirror {
+    /// The target.
+    pub directory: FileTarget,
+    /// What to do.
+    pub step: RoundStep,
+}
+
+/// A step of a round. The first two give the round to the session of their request, and take it from any other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoundStep {
+    /// Begins a round, or resumes the one with this goal.
+    Begin {
+        /// The id of the checkpoint that the caller has seen before it chose the goal.
+        from: Option<SnapshotId>,
+        /// The goal.
+        goal: MirrorGoal,
+    },
+    /// Gives up the goal of the open round. The round then restores the checkpoint.
+    Restore,
+    /// Takes the snapshot [`LATEST_SNAPSHOT`], because the tree equals the goal.
+    Complete,
+}
+
+/// Gives an inode of a target exactly these facts. Only the session of a round can do that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetMirroredFacts {
+    /// The file or directory.
+    pub inode: InodeId,
+    /// Its times, mode and owner. The type must be the one that it has.
+    pub attributes: FileAttributes,
+    /// All its extended attributes.
+    pub extended: ExtendedAttributes,
+    /// The digests of a file. They stay as they are if this is absent.
+    pub digests: Option<Digests>,
+    /// False for a directory that disappears with its last entry.
+    pub is_kept: bool,
+}
+
+/// Why a request about a mirror, or a change in one, is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum MirrorRefusal {
+    #[error("the directory is read-only, because it is a mirror or the demoted source of one")]
+    ReadOnly,
+    #[error("the directory is not the source of a mirror")]
+    NotSource,
+    #[error("the directory is not the target of a mirror")]
+    NotTarget,
+    #[error("the directory is the target of a mirror; promote it first")]
+    IsTarget,
+    #[error("this user does not run the mirror of the directory")]
+    OtherUser,
+    #[error("a directory can be the source for at most {MIRROR_USERS_MAX} users")]
+    TooManyUsers,
+    #[error("a mirror can keep at most {MIRROR_SNAPSHOTS_MAX} snapshots at its source")]
+    TooManySnapshots,
+    #[error("the mirror is paused")]
+    Paused,
+    #[error("the directory is read-only until an administrator confirms its role in its mirror after the recovery")]
+    Unconfirmed,
+    #[error("another run of the mirror, or an administrator, has taken over")]
+    Superseded,
+    #[error("a round of the mirror is not complete")]
+    RoundOpen,
+    #[error("the mirror has not completed a round yet")]
+    NoCheckpoint,
+    #[error("the other site may still be written to, or may have later changes; only a forced promotion is possible")]
+    NeedsForce,
+    #[error("the directory is not empty, and has no snapshot in common with the source")]
+    NotEmpty,
+    #[error("the directory was changed since the last snapshot that it has in common with the source")]
+    Diverged,
+    #[error("no directory below the target of a mirror can have snapshots of its own")]
+    NestedRoot,
+    #[error("the target of a mirror cannot have versioning")]
+    Versioning,
+    #[error("the mirror needs this snapshot for its next round")]
+    IsCheckpoint,
+}
+
+impl Mirror {
+    /// Returns its state if it is a target.
+    #[must_use]
+    pub fn target(&self) -> Option<&TargetRole> {
+        if let MirrorRole::Target(target) = &self.role { Some(target) } else { None }
+    }
+
+    /// Returns the session that can change it although it is read-only.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.target()?.round.as_ref()?.session
+    }
+
+    /// Checks that programs can change the files of the root.
+    ///
+    /// # Errors
+    /// Says why it is read-only.
+    pub fn check_writable(&self) -> Result<(), MirrorRefusal> {
+        match self.role {
+            _ if self.is_unconfirmed => Err(MirrorRefusal::Unconfirmed),
+            MirrorRole::Source(SourceRole { is_demoted: false, .. }) => Ok(()),
+            MirrorRole::Source(_) | MirrorRole::Target(_) => Err(MirrorRefusal::ReadOnly),
+        }
+    }
+}
+
+impl TargetRole {
+    /// Checks that the tree equals a snapshot of the source, and returns that checkpoint.
+    ///
+    /// # Errors
+    /// A round is open, or none is complete.
+    pub fn check_complete(&self) -> Result<MirrorCheckpoint, MirrorRefusal> {
+        let checkpoint = self.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
+        if self.round.is_none() { Ok(checkpoint) } else { Err(MirrorRefusal::RoundOpen) }
+    }
+
+    /// Returns true if the open round restores the checkpoint.
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.round.as_ref().zip(self.checkpoint).is_some_and(|(round, checkpoint)| round.goal.id == checkpoint.goal.id)
+    }
+}
+
+impl MirrorGoal {
+    /// Returns the name of the directory in the root that has the temporary names of a round. Nobody knows the id before the snapshot
+    /// is taken, so the snapshot has no such name.
+    #[must_use]
+    pub fn work_directory(&self) -> String {
+        format!(".mirror-{}", self.id)
+    }
+}
+
+impl fmt::Display for MirrorChange {
+    /// Writes what follows "has" and precedes "of DIRECTORY".
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MirrorChange::Allow(user) => write!(f, "allowed {user} a mirror"),
+            MirrorChange::Add(_) => f.write_str("added the mirror"),
+            MirrorChange::Pause => f.write_str("paused the mirror"),
+            MirrorChange::Resume => f.write_str("resumed the mirror"),
+            MirrorChange::Demote => f.write_str("demoted this site"),
+            MirrorChange::Promote { is_forced: false } => f.write_str("promoted this site"),
+            MirrorChange::Promote { is_forced: true } => f.write_str("forced the promotion of this site"),
+            MirrorChange::Confirm => f.write_str("confirmed the role"),
+            MirrorChange::Remove => f.write_str("removed the mirror"),
+        }
+    }
+}

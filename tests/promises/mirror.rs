@@ -1,0 +1,347 @@
+//! Tests the rounds of a mirror between two clusters with different authorities.
+
+use crate::cluster::{Cluster, bytes};
+use crate::peer::{TestPeer, destination};
+use crate::rights::add_user;
+use dfs_client::{
+    Client, ClientError, FileInfo, FileName, FileTarget, InodeId, MirrorError, Mirrors, Replace, RoundLimits,
+    RoundProgress, UploadRequest,
+};
+use dfs_core::id::Role;
+use dfs_core::limit::NAME_BYTES_MAX;
+use dfs_core::refusal::Refusal;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::*;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const ROOT: &str = "projects";
+const USER: &str = "other-site";
+/// Files of a few hundred kilobytes need several commits.
+const LIMITS: RoundLimits = RoundLimits { piece_bytes: 100_000, differences_bytes: usize::MAX };
+
+fn name(text: &str) -> FileName {
+    FileName::new(format!("{ROOT}/{text}")).unwrap()
+}
+
+struct Site {
+    cluster: Cluster,
+    admin: Client,
+    /// It has only the rights that a mirror needs here.
+    user: Client,
+}
+
+impl Site {
+    async fn new(rights: &str) -> Site {
+        let cluster = Cluster::start(1, 1);
+        let file = add_user(&cluster, USER);
+        cluster.run(&["mkdir", ROOT]).succeeds();
+        cluster.run(&["grant", ROOT, "--user", USER, "--allow", rights]).succeeds();
+        let (admin, user) = (Client::connect(cluster.path()).await.unwrap(), Client::connect(file).await.unwrap());
+        Site { cluster, admin, user }
+    }
+
+    /// Returns a source and its target.
+    async fn pair() -> (Site, Site) {
+        // Otherwise several tests could each have one cluster, and wait for the permit for the other.
+        static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _starting = STARTING.lock().await;
+        let (source, target) = (Site::new("list,read").await, Site::new("list,read,write").await);
+        source.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
+        target.mirror().add(&source.mirror(), USER, None).await.unwrap();
+        (source, target)
+    }
+
+    fn mirror(&self) -> Mirrors {
+        self.admin.mirrors(FileName::new(ROOT).ok())
+    }
+
+    async fn role(&self) -> TargetRole {
+        self.mirror().show().await.unwrap().mirror.unwrap().target().unwrap().clone()
+    }
+
+    async fn snapshots(&self) -> Vec<SnapshotInfo> {
+        self.admin.snapshots(FileName::new(ROOT).ok()).list().await.unwrap()
+    }
+
+    async fn delete_snapshot(&self, name: &str) {
+        self.admin.snapshots(FileName::new(ROOT).ok()).change(name, SnapshotAction::Delete).await.unwrap();
+    }
+
+    async fn put(&self, text: &str, content: Vec<u8>) -> Result<FileInfo, ClientError> {
+        let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(text), FileTime(7)) };
+        self.admin.upload(bytes::Bytes::from(content), request).await
+    }
+
+    async fn run(
+        &self,
+        source: &Site,
+        limits: RoundLimits,
+        progress: &RoundProgress,
+    ) -> Result<MirrorGoal, MirrorError> {
+        self.user.mirrors(FileName::new(ROOT).ok()).run_round(&source.user, limits, progress).await
+    }
+
+    /// Drops a round once `has_done_enough`. Returns false if it has ended before.
+    async fn interrupt(&self, source: &Site, limits: RoundLimits, has_done_enough: impl Fn(u64, u64) -> bool) -> bool {
+        let progress = RoundProgress::default();
+        let enough = async {
+            while !has_done_enough(progress.names.load(Ordering::Relaxed), progress.bytes.load(Ordering::Relaxed)) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = enough => true,
+            ended = self.run(source, limits, &progress) => ended.map(|_| false).unwrap(),
+        }
+    }
+
+    /// Runs a round, and requires that its snapshot equals that of the source. Returns the bytes that it has copied.
+    async fn follow(&self, source: &Site, limits: RoundLimits) -> u64 {
+        let progress = RoundProgress::default();
+        let goal = self.run(source, limits, &progress).await.unwrap();
+        let original = source.snapshots().await.into_iter().find(|info| info.id == goal.id).unwrap();
+        let expected = source.contents(&format!(".snapshots/{}", original.name)).await;
+        require_equal(&self.contents(".snapshots/latest").await, &expected);
+        progress.bytes.into_inner()
+    }
+
+    /// Describes all that is in a snapshot, without asking for differences.
+    async fn contents(&self, snapshot: &str) -> Contents {
+        let (tree, top) = (self.admin.tree(), name(snapshot));
+        let (peer, leader) =
+            (TestPeer::new(&self.cluster, Role::Admin, "root"), destination(&self.cluster, "metadata-1"));
+        let (mut waiting, mut all) = (vec![tree.find(top.clone()).await.unwrap().unwrap()], Contents::new());
+        let mut first_names = BTreeMap::new();
+        while let Some(entry) = waiting.pop() {
+            let path = entry.text().to_string()[top.as_bytes().len()..].to_owned();
+            let (facts, content) = match &entry {
+                ListEntry::Directory(directory) => {
+                    let request = ListLevel { start: InodeId::ROOT, prefix: entry.text(), after: None, limit: 1000 };
+                    waiting.extend(tree.list_level_page(&request).await.unwrap().entries);
+                    (format!("{} entries, kept: {}", directory.entries, directory.is_kept), Vec::new())
+                }
+                ListEntry::File(file) => {
+                    let first = first_names.entry(file.inode).or_insert_with(|| path.clone());
+                    let digests =
+                        peer.call(&leader, &TraceInode { revision: file.revision() }).await.unwrap().unwrap().digests;
+                    let content = self.admin.download(file, &Default::default()).unwrap().read_all().await.unwrap();
+                    (
+                        format!("{} names like {first}, {} bytes of data, {digests:?}", file.links, file.data_bytes),
+                        content,
+                    )
+                }
+            };
+            all.insert(path, (format!("{facts}, {:?}, {:?}", entry.attributes(), entry.extended()), content));
+        }
+        all
+    }
+
+    /// Makes one change with few names, so that they are often swapped and used again. Many are refused.
+    async fn change_at_random(&self, random: &mut Random) {
+        let (tree, [text, other]) = (self.admin.tree(), [random.path(), random.path()]);
+        let (path, to, seed) = (name(&text), name(&other), random.below(u64::MAX));
+        let file = tree.stat(path.clone()).await;
+        let size = [0, 1, 5000, 250_000][random.below(4) as usize];
+        let changed = match (random.below(14), file) {
+            (0..=2, _) => self.put(&text, bytes(size, seed)).await.map(drop),
+            (3, _) => tree.make_directory(path, FileTime(8)).await.map(drop),
+            (4 | 5, _) => tree
+                .rename(MoveName { from: path.into(), to: to.into(), replaces: true, expected: None })
+                .await
+                .map(drop),
+            (6 | 7, _) => {
+                tree.exchange(ExchangeNames { paths: [path.into(), to.into()], expected: None }).await.map(drop)
+            }
+            (8, _) => {
+                let (mode, owner) =
+                    (Some((seed as u32 & 0o7777).into()), Some(FileOwner { user: seed as u32 % 3, group: 1 }));
+                let extended = ExtendedChange { name: "user.a".to_owned(), value: (size > 0).then(|| bytes(9, seed)) };
+                tree.set_attributes(path, AttributeChange { mode, owner, ..Default::default() }, Some(extended))
+                    .await
+                    .map(drop)
+            }
+            (9 | 10, Ok(file)) => tree.link(file.inode, to, true).await.map(drop),
+            (11 | 12, Ok(file)) if file.attributes.file_type == FileType::Regular => {
+                self.admin.overwrite(&file, random.below(300_000), &bytes(size.max(1), seed)[..]).await.unwrap();
+                let modified = seed.is_multiple_of(2).then_some(file.attributes.modified);
+                tree.set_attributes(path, AttributeChange { modified, ..Default::default() }, None).await.map(drop)
+            }
+            (_, Ok(_)) => tree.delete(path, None).await.map(drop),
+            (9, Err(_)) => {
+                let link = FileAttributes { file_type: FileType::Symlink, ..FileTime(9).into() };
+                self.admin.upload(bytes::Bytes::from(other), UploadRequest::new(path, link)).await.map(drop)
+            }
+            (_, Err(_)) => tree.remove_directory(path, false, None).await,
+        };
+        assert!(
+            changed.as_ref().err().is_none_or(|error| error.kind() != dfs_client::ErrorKind::Unavailable),
+            "{changed:?}"
+        );
+    }
+}
+
+/// For each name, its facts and its bytes.
+type Contents = BTreeMap<String, (String, Vec<u8>)>;
+
+fn require_equal(found: &Contents, expected: &Contents) {
+    for name in found.keys().chain(expected.keys()) {
+        let [found, expected] = [found, expected].map(|contents| contents.get(name));
+        assert_eq!(found.map(|it| &it.0), expected.map(|it| &it.0), "{name}");
+        assert!(found == expected, "{name} has other bytes");
+    }
+}
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ mixed >> 31) % end
+    }
+
+    fn path(&mut self) -> String {
+        Vec::from_iter((0..=self.below(3)).map(|_| ["a", "b", "c"][self.below(3) as usize])).join("/")
+    }
+}
+
+/// `DFS_MIRROR_SEED` selects other changes.
+#[tokio::test]
+async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
+    let (source, target) = Site::pair().await;
+    let mut random = Random(std::env::var("DFS_MIRROR_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    for round in 0..12 {
+        for _ in 0..40 {
+            source.change_at_random(&mut random).await;
+        }
+        let limits = if round % 3 == 2 { RoundLimits { differences_bytes: 0, ..LIMITS } } else { LIMITS };
+        for _ in 0..2 {
+            let enough = 1 + random.below(12);
+            target.interrupt(&source, limits, |names, _| names >= enough).await;
+            source.change_at_random(&mut random).await;
+        }
+        // An administrator deletes the goal of an open round.
+        if let Some(open) = target.role().await.round.filter(|_| round % 4 == 3) {
+            let goal = source.snapshots().await.into_iter().find(|info| info.id == open.goal.id).unwrap();
+            source.delete_snapshot(&goal.name).await;
+        }
+        target.follow(&source, limits).await;
+    }
+    assert_eq!((source.snapshots().await.len(), target.snapshots().await.len()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
+    let (source, target) = Site::pair().await;
+    let file = source.put("old/large", bytes(5_000_000, 1)).await.unwrap();
+    assert!(target.interrupt(&source, LIMITS, |_, bytes| bytes >= 1_000_000).await);
+    assert!(target.follow(&source, LIMITS).await <= 4_100_000);
+    let copy = target.admin.tree().stat(name("old/large")).await.unwrap();
+    source.admin.tree().move_name(name("old"), name("new")).await.unwrap();
+    source.admin.tree().link(file.inode, name("link"), false).await.unwrap();
+    assert_eq!(target.follow(&source, LIMITS).await, 0);
+    source.admin.overwrite(&file, 1_234_567, &bytes(4096, 2)[..]).await.unwrap();
+    assert_eq!(target.follow(&source, LIMITS).await, 4096);
+    assert_eq!(target.admin.tree().stat(name("new/large")).await.unwrap().inode, copy.inode);
+    let refused = target.put("new/other", vec![1]).await;
+    assert!(matches!(refused, Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly)))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
+    let (source, target) = Site::pair().await;
+    source.put("a", bytes(1000, 1)).await.unwrap();
+    target.follow(&source, LIMITS).await;
+    let (before, progress) = (target.contents(".snapshots/latest").await, RoundProgress::default());
+    let fails = async |source: &Site, words: &str| {
+        let error = target.run(source, LIMITS, &progress).await.unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+        require_equal(&target.contents(".snapshots/latest").await, &before);
+    };
+    fails(&target, "another cluster").await;
+    target.cluster.run(&["quota", ROOT, "--files", "2"]).succeeds();
+    for text in ["a", "b", "c"] {
+        source.put(text, bytes(1000, 2)).await.unwrap();
+    }
+    fails(&source, "quota").await;
+    target.cluster.run(&["quota", ROOT, "--files", "none"]).succeeds();
+    source.delete_snapshot(&source.snapshots().await[0].name).await;
+    fails(&source, "no longer has the snapshot").await;
+    source.cluster.run(&["revoke", ROOT, "--user", USER]).succeeds();
+    fails(&source, "at the source").await;
+}
+
+#[tokio::test]
+async fn sites_switch_with_and_without_force_and_lose_no_write() {
+    let (first, second) = Site::pair().await;
+    first.put("early", bytes(1000, 1)).await.unwrap();
+    second.follow(&first, LIMITS).await;
+    let before = second.contents(".snapshots/latest").await;
+    first.admin.tree().move_name(name("early"), name("moved/early")).await.unwrap();
+    first.put("late", bytes(3_000_000, 2)).await.unwrap();
+    assert!(second.interrupt(&first, LIMITS, |names, bytes| names >= 3 && bytes > 0).await);
+    second.mirror().force_promotion().await.unwrap();
+    second.admin.snapshots(FileName::new(ROOT).ok()).create("promoted").await.unwrap();
+    require_equal(&second.contents(".snapshots/promoted").await, &before);
+    second.put("after-disaster", bytes(1000, 3)).await.unwrap();
+
+    first.cluster.run(&["grant", ROOT, "--user", USER, "--allow", "write"]).succeeds();
+    second.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
+    let refused = first.mirror().add(&second.mirror(), USER, None).await;
+    assert!(
+        matches!(&refused, Err(MirrorError::Diverged(all)) if all.iter().any(|it| it.name[..] == *b"late")),
+        "{refused:?}"
+    );
+    first.mirror().add(&second.mirror(), USER, Some("lost")).await.unwrap();
+    assert_eq!(first.follow(&second, LIMITS).await, 1000);
+    assert!(first.admin.get("projects/.snapshots/lost/late").await.unwrap() == bytes(3_000_000, 2));
+
+    second.put("last", bytes(1000, 4)).await.unwrap();
+    second.mirror().change(MirrorChange::Demote).await.unwrap();
+    first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap_err();
+    first.follow(&second, LIMITS).await;
+    first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
+    first.admin.tree().delete(name("last"), None).await.unwrap();
+    first.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
+    second.mirror().add(&first.mirror(), USER, None).await.unwrap();
+    assert_eq!(second.follow(&first, LIMITS).await, 0);
+    assert_eq!(second.admin.tree().find(FileTarget::from(name("last"))).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
+    let (source, target) = Site::pair().await;
+    for text in ["old/file", "h/g/p/f"] {
+        source.put(text, bytes(10, 1)).await.unwrap();
+    }
+    target.follow(&source, LIMITS).await;
+    let before = target.contents(".snapshots/latest").await;
+    target.cluster.run(&["quota", ROOT, "--files", "9"]).succeeds();
+    source.admin.tree().delete(name("old/file"), None).await.unwrap();
+    source.admin.tree().move_name(name("h/g/p/f"), name("h/g/p/a")).await.unwrap();
+    for number in 0..5 {
+        source.put(&format!("new/{number}"), Vec::new()).await.unwrap();
+    }
+    // The round has changed everything when its quota stops it.
+    target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
+    target.cluster.run(&["quota", "projects/new", "--files", "100"]).succeeds();
+    target.mirror().force_promotion().await.unwrap();
+    require_equal(&target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await, &before);
+}
+
+#[tokio::test]
+async fn a_tree_with_the_longest_names_can_be_deleted() {
+    let (source, target) = Site::pair().await;
+    let longest = format!("x/{}", format!("{}/", "d".repeat(199)).repeat(NAME_BYTES_MAX / 200 + 1));
+    let longest = format!("{}f", &longest[..NAME_BYTES_MAX - ROOT.len() - 2]);
+    source.put(&longest, Vec::new()).await.unwrap();
+    target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap();
+    source.admin.tree().delete(name(&longest), None).await.unwrap();
+    target.follow(&source, LIMITS).await;
+}

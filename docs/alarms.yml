@@ -192,6 +192,20 @@ groups:
         annotations:
           problems: snapshots_late
           summary: "a schedule has missed a snapshot; see dfs-cli snapshot list"
+      - alert: DfsMirrorStopped
+        expr: max(dfs_problems{kind=~"mirror_fails|mirror_late"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: mirror_fails mirror_late
+          summary: "a mirror does not follow its source; see dfs-cli mirror status"
+      - alert: DfsMirrorInDoubt
+        expr: max(dfs_problems{kind=~"mirror_unconfirmed|mirror_differs"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          problems: mirror_unconfirmed mirror_differs
+          summary: "a mirror differs from its source, or is read-only after a recovery; see dfs-cli status"
       - alert: DfsWastefulFiles
         expr: max(dfs_problems{kind="wasteful_files"}) > 0
         for: 30m

@@ -1,4 +1,4 @@
-# Separate hosts on one machine, for scripts/tour and scripts/runbooks.
+# Separate hosts on one machine, for scripts/tour, scripts/runbooks and scripts/two-sites.
 #
 # Each host has its own network, name and mounts. Their links have an MTU of 1500, and no connection to any other network. Each disk is an ext4 image.
 # The services run the ExecStart of packaging/dfs.service as its user. systemd does not run, so the restrictions of the unit do not apply.
@@ -108,3 +108,35 @@ stop() { kill -TERM "${services[$1]}"; wait "${services[$1]}"; }
 status_line() { admin status | tr -s '\n ' ' '; echo; }
 whole() { expect " $1 of $1 responding storage $2 of $2 alive (files|gateways)" status_line >/dev/null; }
 repaired() { expect " 0 under-replicated, 0 unavailable, 0 misplaced" admin fsck; }
+
+# Begins the runbook $1. It is in the file $manual, under a heading that begins with $heading.
+runbook() {
+    step "$1"
+    echo "$heading $1" >>followed
+    words=$(sed -n "/^$heading $1\$/,/^$heading /p" "$manual")
+}
+
+# Runs the command $2 of the present runbook on host $1. Its word in capitals stands for $3. Questions are answered with yes.
+follow() {
+    [[ $words == *"\`$2\`"* ]] || { echo "the runbook does not say: $2" >&2; exit 1; }
+    local line=$2
+    (($# < 3)) || line=$(sed -E "s#\b[A-Z]{4,}\b#$3#" <<<"$2")
+    echo "h$1# $2"
+    case $line in
+        "systemctl stop dfs") stop "$1" ;;
+        "systemctl start dfs" | "systemctl enable --now dfs") start "$1" ;;
+        "systemctl restart dfs") stop "$1" && start "$1" ;;
+        *) on "$1" python3 -c 'import os, pty, sys
+def read(terminal):
+    text = os.read(terminal, 4096)
+    if b"[y/N]" in text: os.write(terminal, b"y\n")
+    return text
+sys.exit(os.waitstatus_to_exitcode(pty.spawn(["sh", "-c", sys.argv[1]], read)))' "$line" </dev/null ;;
+    esac
+}
+
+eventually() {
+    local end=$((SECONDS + 180))
+    until "$@" >last 2>&1; do ((SECONDS < end)) || { cat last; return 1; }; sleep 1; done
+}
+power_off() { pkill -KILL -P "${services[$1]}" || true; kill -KILL "${services[$1]}"; wait "${services[$1]}" || true; }

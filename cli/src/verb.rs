@@ -14,7 +14,9 @@ pub mod s3;
 
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
-use admin::{dashboard, df, events, fsck, give_up, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
+use admin::{
+    dashboard, df, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings, status, top, upgrade, why,
+};
 use clap::Subcommand;
 use dfs_client::failure::Failure;
 use file::{
@@ -120,6 +122,8 @@ pub enum Verb {
     Rebalance(rebalance::RebalanceArgs),
     /// Let a node, host or zone be away without repair
     Maintenance(nodes::mode::MaintenanceArgs),
+    /// Keep a copy of a directory at a second site
+    Mirror(mirror::MirrorArgs),
     /// Add, remove, back up and recover metadata nodes
     Meta(meta::MetaArgs),
     /// Show the builds of the nodes, or finalize an upgrade
@@ -210,6 +214,7 @@ impl Verb {
             Verb::Upgrade(arguments) => arguments.run(),
             Verb::Maintenance(arguments) => arguments.run(),
             Verb::Meta(arguments) => arguments.run(),
+            Verb::Mirror(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),
             Verb::Bench(arguments) => arguments.run(),
             Verb::Init(arguments) => arguments.run(),

@@ -97,7 +97,10 @@ pub use joining::Joining;
 pub use keepers::{AppliedReplication, KeeperListing, KeptCopies};
 pub use listing::{ListedName, Listing};
 pub use memory::TransferMemory;
-pub use mirror::{MirrorError, Mirrors, RoundLimits, RoundProgress};
+pub use mirror::{
+    ComparedBytes, MirrorDifference, MirrorError, MirrorRunner, MirrorVerification, Mirrors, RoundLimits,
+    RoundProgress, TargetOptions,
+};
 pub use object::Objects;
 pub use progress::{AlreadyStored, Progress};
 pub use removal::Removal;

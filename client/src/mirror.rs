@@ -3,24 +3,46 @@
 //! A mirror is a client of both clusters. All its state is in the metadata of the target, so any machine can run the next round.
 
 mod content;
+mod equality;
+mod failure;
 mod round;
+mod runner;
+mod verification;
 mod walk;
 
 pub use round::{RoundLimits, RoundProgress};
+pub use runner::MirrorRunner;
+pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 
-use crate::error::{ClientError, Subject};
+use crate::access::{Grants, Users};
+use crate::error::{ClientError, ErrorKind, Subject};
 use crate::failure::Failure;
 use crate::snapshot::Snapshots;
+use crate::tree::Tree;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    ChangeMirror, Difference, MirrorChange, MirrorRefusal, MirrorStatus, NewTarget, ShowMirror, SnapshotAuthor,
-    SnapshotRefusal, TargetRole,
+    ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
+    MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor, SnapshotRefusal, TargetRole,
+    UserSettings,
 };
 
 /// The operations on the mirror of one directory. See [`Client::mirrors`](crate::Client::mirrors).
 #[derive(Clone, Debug)]
 pub struct Mirrors(pub(crate) Snapshots);
+
+/// The choices for a new target. See [`NewTarget`].
+#[derive(Clone, Debug)]
+pub struct TargetOptions {
+    /// How often and how fast it copies.
+    pub pace: MirrorPace,
+    /// If true, it gets [`NewTarget::SCHEDULE`] unless it has a schedule.
+    pub needs_schedule: bool,
+    /// The name of a held snapshot for the changes that the source lacks. Without it, such changes are refused.
+    pub keep: Option<String>,
+    /// If true, the source can be a bucket with versioning. Only its current objects are copied.
+    pub accepts_versions: bool,
+}
 
 /// Why an operation on a mirror has failed. None of these changes the snapshot of the last complete round.
 #[derive(Debug, thiserror::Error)]
@@ -31,9 +53,18 @@ pub enum MirrorError {
     /// A request to the source has failed.
     #[error("at the source: {0}")]
     Source(ClientError),
-    /// The source is another cluster than the one that the mirror was added for.
-    #[error("the mirror was added for another cluster")]
+    /// The source is another cluster or directory than the one that the mirror was added for.
+    #[error("the mirror was added for another source")]
     OtherSource,
+    /// The source can still be written to.
+    #[error("the source is not demoted")]
+    NotDemoted,
+    /// A new source is a bucket with versioning.
+    #[error("the source has versioning, and a mirror copies no older versions and no retention")]
+    HasVersions,
+    /// A user has this name who may have more rights than a mirror needs.
+    #[error("{0} is an ordinary user, whose rights the other site must not get")]
+    OrdinaryUser(String),
     /// The source lacks the snapshot that the next round would start from.
     #[error("the source no longer has the snapshot of the last round")]
     NoCommonSnapshot,
@@ -51,9 +82,9 @@ pub enum MirrorError {
         /// Why.
         cause: Box<MirrorError>,
     },
-    /// The directory cannot get snapshots, or was not restored completely.
+    /// A step has failed that has words of its own, such as the restore of a snapshot.
     #[error("{}", .0.message)]
-    Snapshots(Failure),
+    Failed(Failure),
 }
 
 impl From<MirrorRefusal> for MirrorError {
@@ -62,15 +93,50 @@ impl From<MirrorRefusal> for MirrorError {
     }
 }
 
+impl Default for TargetOptions {
+    fn default() -> TargetOptions {
+        TargetOptions { pace: MirrorPace::default(), needs_schedule: true, keep: None, accepts_versions: false }
+    }
+}
+
+impl MirrorError {
+    /// Returns the refusal of the target's cluster, if that is the cause.
+    fn refusal(&self) -> Option<&MirrorRefusal> {
+        match self {
+            MirrorError::Local(ClientError::Refused(Refusal::Mirror(refusal))) => Some(refusal),
+            MirrorError::Name { cause, .. } => cause.refusal(),
+            _ => None,
+        }
+    }
+}
+
+impl Tree {
+    /// Returns the directories with a role in a mirror that this client can list, by name.
+    pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, ClientError> {
+        let mut all = Vec::new();
+        for root in self.snapshot_roots().await?.into_iter().filter(|root| root.has_mirror) {
+            match self.show_mirror(FileTarget::Inode(root.inode)).await {
+                Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => {}
+                status => all.push(status?),
+            }
+        }
+        Ok(all)
+    }
+
+    async fn show_mirror(&self, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
+        let request = ShowMirror { directory };
+        self.client.leader.ask(&request, Subject::File(&request.directory)).await
+    }
+}
+
 impl Mirrors {
     /// Returns the role of the directory.
     pub async fn show(&self) -> Result<MirrorStatus, ClientError> {
-        let request = ShowMirror { directory: self.0.target() };
-        self.0.tree.client.leader.ask(&request, Subject::File(&request.directory)).await
+        self.0.tree.show_mirror(self.0.target()).await
     }
 
-    /// Changes the role of the directory with one log entry. [`Mirrors::add`] and [`Mirrors::force_promotion`] also do what has to
-    /// come before theirs.
+    /// Changes the role of the directory with one log entry. The methods with the name of a change also do what has to
+    /// come before and after it.
     ///
     /// # Errors
     /// Also if a file in the directory has a name outside of it.
@@ -79,47 +145,157 @@ impl Mirrors {
         loop {
             match self.0.tree.client.ask_once(&request, Subject::File(&request.directory)).await {
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
-                    self.0.prepare().await.map_err(MirrorError::Snapshots)?;
+                    self.0.prepare().await.map_err(MirrorError::Failed)?;
                 }
                 changed => return Ok(changed?),
             }
         }
     }
 
-    /// Makes the directory the target of `source`, for rounds that `user` runs. It must be empty, or have a snapshot of an earlier mirror
-    /// in common with the source. What was written since that goes to a held snapshot with the name `keep`.
+    /// Makes the directory a source for `user`, who gets the rights `list` and `read` on it, and no others. Can be repeated.
     ///
     /// # Errors
-    /// [`MirrorError::Diverged`] if there are such changes, and `keep` is absent.
-    pub async fn add(&self, source: &Mirrors, user: &str, keep: Option<&str>) -> Result<(), MirrorError> {
-        let (status, theirs) = tokio::try_join!(biased; source.show(), source.0.list()).map_err(MirrorError::Source)?;
-        let common = self.0.list().await?.into_iter().rfind(|own| {
-            matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
-        });
-        let (user, keep) = (user.to_owned(), keep.map(str::to_owned));
-        let new = NewTarget { source: status.place, user, common: common.as_ref().map(|info| info.id), keep };
-        match (self.change(MirrorChange::Add(new)).await, common) {
-            (Err(MirrorError::Local(ClientError::Refused(Refusal::Mirror(MirrorRefusal::Diverged)))), Some(common)) => {
-                Err(MirrorError::Diverged(self.0.diff(&common.name, None).await?))
-            }
-            (added, _) => added,
+    /// Also if an ordinary user has this name.
+    pub async fn allow(&self, user: &str) -> Result<(), MirrorError> {
+        if self.show().await?.target().is_some() {
+            return Err(MirrorRefusal::IsTarget.into());
         }
+        self.set_up_user(user).await?;
+        self.change(MirrorChange::Allow(user.to_owned())).await?;
+        let grants = Grants(&self.0.tree.client);
+        Ok(grants
+            .grant(self.0.target(), Principal::User(user.to_owned()), Right::List | Right::Read)
+            .await
+            .map(drop)?)
     }
 
-    /// Makes a target writable although its source may have later changes. Stops the open round first, and undoes it.
+    /// Adds the user of a mirror, unless it exists. Returns its settings.
+    async fn set_up_user(&self, name: &str) -> Result<UserSettings, MirrorError> {
+        let (users, settings) =
+            (Users(&self.0.tree.client), UserSettings { is_mirror: true, ..UserSettings::default() });
+        let settings = match users.set_up(name, None, settings).await {
+            Err(ClientError::Refused(Refusal::UserExists { .. })) => *users.show(name).await?.settings,
+            added => added.map(|()| settings)?,
+        };
+        if settings.is_mirror { Ok(settings) } else { Err(MirrorError::OrdinaryUser(name.to_owned())) }
+    }
+
+    /// Returns a user for a new target. The name of an earlier one cannot be used again.
+    async fn new_user(&self) -> Result<String, MirrorError> {
+        let root = self.show().await?.place.root;
+        for number in 1_u64.. {
+            let name = format!("mirror-{root}-{number}");
+            match self.set_up_user(&name).await {
+                Ok(UserSettings { is_disabled: true, .. })
+                | Err(
+                    MirrorError::OrdinaryUser(_)
+                    | MirrorError::Local(ClientError::Refused(Refusal::UserRemoved { .. })),
+                ) => {}
+                found => return found.map(|_| name),
+            }
+        }
+        unreachable!("a cluster has fewer users")
+    }
+
+    /// Makes the directory the target of `source`, unless it is that already. It must be empty, or be unchanged since a snapshot that
+    /// both sides have; see [`TargetOptions::keep`]. Returns the user for its rounds, who can act only in this directory.
     ///
     /// # Errors
-    /// No round is complete yet.
-    pub async fn force_promotion(&self) -> Result<(), MirrorError> {
-        self.role().await?.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
-        self.change(MirrorChange::Pause).await?;
-        if self.role().await?.round.is_some() {
-            self.restore().await?;
+    /// [`MirrorError::Diverged`] has the changes that would be lost.
+    pub async fn add(&self, source: &Mirrors, options: &TargetOptions) -> Result<String, MirrorError> {
+        let status = source.show().await.map_err(MirrorError::Source)?;
+        let user = match self.show().await?.target() {
+            Some(target) if target.source == status.place => target.user.clone(),
+            Some(_) => return Err(MirrorError::OtherSource),
+            None if status.has_versions && !options.accepts_versions => return Err(MirrorError::HasVersions),
+            None => {
+                let theirs = source.0.list().await.map_err(MirrorError::Source)?;
+                let common = self.0.list().await?.into_iter().rfind(|own| {
+                    matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
+                });
+                let (user, TargetOptions { pace, needs_schedule, keep, .. }) =
+                    (self.new_user().await?, options.clone());
+                let id = common.as_ref().map(|info| info.id);
+                let new =
+                    NewTarget { source: status.place, user: user.clone(), pace, needs_schedule, common: id, keep };
+                match (self.change(MirrorChange::Add(new)).await, common) {
+                    (Err(error), Some(common)) if error.refusal() == Some(&MirrorRefusal::Diverged) => {
+                        return Err(MirrorError::Diverged(self.0.diff(&common.name, None).await?));
+                    }
+                    (added, _) => added.map(|()| user)?,
+                }
+            }
+        };
+        let rights = Right::List | Right::Read | Right::Write.into();
+        Grants(&self.0.tree.client).grant(self.0.target(), Principal::User(user.clone()), rights).await?;
+        Ok(user)
+    }
+
+    /// Makes a target writable that has the last state of its demoted source, and removes its user. With `is_forced`, the source may have
+    /// later changes, and an open round is stopped and undone; a demoted source becomes writable again. Returns the snapshot
+    /// of the source that a target equals.
+    ///
+    /// # Errors
+    /// Also if no round is complete yet.
+    pub async fn promote(&self, is_forced: bool) -> Result<Option<MirrorGoal>, MirrorError> {
+        let mut target = self.show().await?.target().cloned();
+        if let Some(target) = target.as_mut().filter(|_| is_forced) {
+            target.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
+            self.stop_round().await?;
+            *target = self.role().await?;
         }
-        self.change(MirrorChange::Promote { is_forced: true }).await
+        self.change(MirrorChange::Promote { is_forced }).await?;
+        let goal = target.as_ref().and_then(|target| target.checkpoint).map(|checkpoint| checkpoint.goal);
+        self.remove_user(target).await;
+        Ok(goal)
+    }
+
+    /// Ends the role of the directory. A target keeps the state of its last complete round. The users of a source lose their rights
+    /// on it, and the snapshots of their mirrors are deleted unless they are held.
+    pub async fn remove(&self) -> Result<(), MirrorError> {
+        match self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.role {
+            MirrorRole::Target(target) => {
+                if target.checkpoint.is_some() {
+                    self.stop_round().await?;
+                }
+                self.change(MirrorChange::Remove).await?;
+                self.remove_user(Some(target)).await;
+            }
+            MirrorRole::Source(source) if source.is_demoted => return Err(MirrorRefusal::NeedsForce.into()),
+            // The role ends last, so that an interrupted call can be repeated.
+            MirrorRole::Source(source) => {
+                for user in source.users {
+                    let grants = Grants(&self.0.tree.client);
+                    grants.revoke(self.0.target(), Principal::User(user), Right::List | Right::Read).await?;
+                }
+                for info in self.0.list().await? {
+                    if matches!(info.author, SnapshotAuthor::Mirror(_)) && !info.is_held {
+                        self.0.change(&info.name, SnapshotAction::Delete).await?;
+                    }
+                }
+                self.change(MirrorChange::Remove).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Pauses a target, and undoes its open round.
+    async fn stop_round(&self) -> Result<(), MirrorError> {
+        self.change(MirrorChange::Pause).await?;
+        if self.role().await?.round.is_some() { self.restore().await } else { Ok(()) }
+    }
+
+    /// Removes the user of a former target, so that the machines delete its keys. The cluster has disabled it already.
+    async fn remove_user(&self, target: Option<TargetRole>) {
+        let (users, Some(TargetRole { user, .. })) = (Users(&self.0.tree.client), target) else { return };
+        if users.show(&user).await.is_ok_and(|info| info.settings.is_mirror)
+            && let Err(error) = users.remove(&user).await
+        {
+            tracing::warn!(user, %error, "the user of the mirror is disabled, but was not removed");
+        }
     }
 
     async fn role(&self) -> Result<TargetRole, MirrorError> {
-        Ok(self.show().await?.mirror.and_then(|mirror| mirror.target().cloned()).ok_or(MirrorRefusal::NotTarget)?)
+        Ok(self.show().await?.target().cloned().ok_or(MirrorRefusal::NotTarget)?)
     }
 }

@@ -13,6 +13,7 @@ mod finding;
 mod host;
 mod kind;
 mod majority;
+mod mirror;
 
 #[cfg(test)]
 mod tests;
@@ -25,14 +26,15 @@ pub use finding::{
 pub use host::{HostOutage, HostProblems, ObservedHosts};
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 pub use majority::{Majority, member_host};
+pub use mirror::MirrorFault;
 
 use crate::format::FormatLevel;
-use crate::id::{NodeId, NodeName};
+use crate::id::{InodeId, NodeId, NodeName};
 use crate::refusal::Refusal;
 use crate::repair::WaitReason;
 use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault};
+use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault, MirrorStatus};
 use serde::{Deserialize, Serialize};
 
 /// One thing that is wrong with the cluster. The client library has the words, and what to do.
@@ -145,6 +147,8 @@ pub enum Problem {
     WastefulFiles(u64, Vec<EventPlace>),
     /// The schedules of this many directories have missed a snapshot.
     SnapshotsLate(u64),
+    /// The mirror of this directory has a fault. [`ClusterSummary::mirrors`] has its status.
+    MirrorFaulty(InodeId, MirrorFault),
 }
 
 impl Problem {
@@ -184,6 +188,12 @@ impl Problem {
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
             Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
             Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
+            Problem::MirrorFaulty(_, fault) => match fault {
+                MirrorFault::Late => ProblemKind::MirrorLate,
+                MirrorFault::Fails => ProblemKind::MirrorFails,
+                MirrorFault::Differs => ProblemKind::MirrorDiffers,
+                MirrorFault::Unconfirmed => ProblemKind::MirrorUnconfirmed,
+            },
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -274,6 +284,7 @@ impl Problem {
             | Problem::RepairIndexIncomplete(_)
             | Problem::RevocationsFull
             | Problem::SnapshotsLate(_)
+            | Problem::MirrorFaulty(..)
             | Problem::SessionsNearlyFull(_)
             | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
             Problem::NoLeader
@@ -298,6 +309,7 @@ impl ClusterSummary {
     /// Removes the names of files, unless the summary is for an administrator.
     #[must_use]
     pub fn shown_to(mut self, is_privileged: bool) -> ClusterSummary {
+        self.mirrors.0.iter_mut().filter(|_| !is_privileged).for_each(MirrorStatus::hide_names);
         for problem in self.problems.iter_mut().filter(|_| !is_privileged) {
             if let Problem::WastefulFiles(_, files) = problem {
                 files.iter_mut().for_each(|file| file.name = None);

@@ -221,6 +221,14 @@ pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 pub const MIRROR_USERS_MAX: usize = 4;
 /// Maximum number of snapshots that one mirror keeps at its source.
 pub const MIRROR_SNAPSHOTS_MAX: usize = 3;
+/// Maximum number of mirrors in the summary of a cluster.
+pub const LISTED_MIRRORS_MAX: usize = 64;
+/// Maximum length of each text in the report of a mirror, in bytes.
+pub const MIRROR_TEXT_BYTES_MAX: usize = 512;
+/// How often the process that runs a mirror reports to the leader, in milliseconds.
+pub const MIRROR_REPORT_INTERVAL_MS: u64 = 2000;
+/// Another process takes a mirror over after this time without a report, in milliseconds.
+pub const MIRROR_SILENCE_MS: u64 = 15_000;
 /// Maximum number of quotas that one round of a mirror can exceed until its end.
 pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 /// Maximum number of names that one page of a listing passes over because its snapshot lacks them.

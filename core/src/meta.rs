@@ -50,6 +50,7 @@ mod tests;
 pub use crate::model::{ExpireSession, ForgetSessions};
 pub use access::Access;
 pub use access::lost_claim::{ClaimPass, TakeClaims};
+pub use access::mirror::all_mirrors;
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};

@@ -196,7 +196,7 @@ impl GatewayOptions {
 }
 
 /// Returns the key in the client file at `path`, if there is one. Fails if the file is for another cluster or user.
-fn earlier_key(path: &Path, invitation: &Invitation) -> Result<Option<OwnKey>, Failure> {
+pub(crate) fn earlier_key(path: &Path, invitation: &Invitation) -> Result<Option<OwnKey>, Failure> {
     if path.symlink_metadata().is_err() {
         return Ok(None);
     }

@@ -22,6 +22,7 @@ pub mod label;
 pub mod leave;
 pub mod local;
 pub mod lock;
+pub mod mirror;
 mod mount_point;
 pub mod network;
 pub mod node;

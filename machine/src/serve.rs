@@ -1,4 +1,4 @@
-//! The service of a machine. It runs each node as a child process, and restarts those that end.
+//! The service of a machine. It runs each node and each mirror as a child process, and restarts those that end.
 //!
 //! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
 //! and follows the changes of `disks`, `join` and `leave`.
@@ -62,7 +62,7 @@ pub async fn serve(
     let mut link = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
     let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
-    children.follow(&file.nodes);
+    children.follow(&file.nodes, &directory.mirrors());
     let down = watch::Sender::new(children.down());
     notifier.send("READY=1");
     let supervise = async {
@@ -70,7 +70,7 @@ pub async fn serve(
             sleep(TICK).await;
             match directory.find() {
                 Ok(Some(new)) if new.is_same_host(&file) => {
-                    children.follow(&new.nodes);
+                    children.follow(&new.nodes, &directory.mirrors());
                     present.send_if_modified(|old| std::mem::replace(old, new).nodes != old.nodes);
                 }
                 // systemd restarts a service that fails.
@@ -128,7 +128,7 @@ pub async fn serve(
     }
     notifier.send("STOPPING=1");
     while !children.are_stopped() {
-        children.follow(&[]);
+        children.follow(&[], &[]);
         notifier.report(&children.status());
         tokio::select! {
             biased;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use crate::file::MachineNode;
 use crate::privileges::{Owner, Privileges};
 use crate::space::DiskSpace;
+use dfs_client::InodeId;
 use dfs_client::failure::Failure;
 use dfs_transport::identity::{Identity, IdentityError};
 use std::collections::BTreeSet;
@@ -88,6 +89,9 @@ pub trait System: Debug + Send + Sync + 'static {
 
     /// Starts the process of a node of the machine with this directory. It ends with the calling process.
     fn start(&self, machine: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>>;
+
+    /// Like [`System::start`], for the mirror of the directory `root`.
+    fn start_mirror(&self, machine: &Path, root: InodeId) -> io::Result<Box<dyn NodeProcess>>;
 }
 
 /// The process of a node.

@@ -61,6 +61,8 @@ pub struct InodeState {
     pub past_parent: Option<Revision>,
     /// The rights of the mount's user, as last reported. Empty if none were reported yet.
     pub rights: Rights,
+    /// True if `rights` lacks `write` only because of a mirror.
+    pub is_read_only: bool,
     /// True if it is in a bucket with versioning, as last reported.
     pub is_sealed: bool,
     /// True if the cluster did not have the inode at the last request.
@@ -115,6 +117,7 @@ impl InodeState {
             parent: id,
             past_parent: None,
             rights: Rights::NONE,
+            is_read_only: false,
             is_sealed: false,
             is_gone: false,
             implied_name: None,
@@ -310,6 +313,7 @@ impl InodeState {
     pub fn handle_rules(&mut self, found: &FoundEntry) {
         let stays_sealed = self.is_sealed && (self.is_directory() || self.life.is_versioned());
         (self.rights, self.is_sealed) = (found.rights, found.is_sealed || stays_sealed);
+        self.is_read_only = *found.is_read_only;
     }
 
     /// Handles the reply to a change of the attributes or names by this mount. Returns the time of the change.

@@ -114,7 +114,8 @@ impl Volume {
         client.admin().who_leads().await?;
         let (target, asked) =
             (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
-        let FoundEntry { entry, rights, is_sealed } = client.tree().find_with_rights(target.clone()).await?;
+        let FoundEntry { entry, rights, is_sealed, is_read_only } =
+            client.tree().find_with_rights(target.clone()).await?;
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
         let entry = match (entry, &settings.prefix) {
             // Otherwise the mounted directory would disappear with its last file.
@@ -133,7 +134,7 @@ impl Volume {
         let (mut past, mut inodes) = (PastIds::default(), InodeCache::new(settings.inode_cache_bytes));
         let live = LiveInodes::new(entry.in_snapshot().map_or(entry.inode(), |revision| past.id(revision)), past);
         let root = live.get_or_create(&entry, asked);
-        root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed });
+        root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed, is_read_only });
         inodes.remember(&root, 1);
         Ok(Arc::new(Volume {
             world: world.clone(),

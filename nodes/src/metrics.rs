@@ -235,6 +235,9 @@ async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
     let help = "Bytes that nothing but snapshots keeps, without replication.";
     metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
+    // Metrics need no certificate, so they must not show names. `dfs-cli mirror status --json` has the ids.
+    let lags = cluster.mirrors.iter().filter_map(|it| Some((it.place.root.to_string(), it.lag()?.as_secs())));
+    metrics.labelled(Gauge, "dfs_mirror_lag_seconds", "Age of the last complete snapshot of a target.", "inode", lags);
     let help = "Bytes that no file uses and that storage nodes have not deleted yet, without replication.";
     metrics.gauge("dfs_pending_deletion_bytes", help, cluster.pending_deletion_bytes);
     metrics.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);

@@ -230,6 +230,7 @@ impl Opening<'_> {
             ids: IdPool::default(),
             full_quotas: Default::default(),
             contacts: Default::default(),
+            mirrors: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))
     }

@@ -24,6 +24,7 @@ use dfs_core::id::KeyId;
 use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::model::KeyHolder;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{DescribeNode, Health, WhoLeads};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{
@@ -99,7 +100,7 @@ impl Cluster {
         shape: ClusterShape,
         knowing: &[&[u64]],
     ) -> Result<(Cluster, Vec<User>), AnyError> {
-        let mut office = world.add_machine("authority");
+        let mut office = world.add_machine(&format!("{}authority", shape.site));
         let life = office.boot();
         let authority =
             if shape.has_root { Authority::create_root(&life.world)? } else { Authority::create(&life.world)? };
@@ -115,7 +116,7 @@ impl Cluster {
         let mut member = |role: RoleSettings, id: u64| -> Result<Member, AnyError> {
             let identity = issue(role.role(), &id.to_string())?;
             let name = NodeName { role: role.role(), id: NodeId(id) };
-            let machine = world.add_machine(&name.to_string());
+            let machine = world.add_machine(&format!("{}{name}", shape.site));
             let settings = settings(role, name.id, machine.socket_address(PORT));
             Ok(Member::new(machine, identity, settings))
         };
@@ -132,7 +133,7 @@ impl Cluster {
         let mut user = |(role, name, known): (Role, String, Option<&[u64]>)| -> Result<User, AnyError> {
             let knows = |member: &&Member| known.is_none_or(|known| known.contains(&member.id().0));
             let seeds = metadata.iter().filter(knows).map(|member| member.settings.listen).collect();
-            User::start(world.add_machine(&name), issue(role, &name)?, seeds)
+            User::start(world.add_machine(&format!("{}{name}", shape.site)), issue(role, &name)?, seeds)
         };
         let known = (0..users).map(|_| None).chain(knowing.iter().copied().map(Some));
         let admins = known.zip(1..).map(|(known, id)| (Role::Admin, format!("user-{id}"), known));
@@ -150,6 +151,14 @@ impl Cluster {
             Cluster { metadata, storage, gateways, client_keys: client_keys.take(), authority: Rc::new(authority) },
             users,
         ))
+    }
+
+    /// Issues a key for a further user.
+    pub fn issue_client(&mut self, name: &str, now: WallTime) -> Result<Identity, AnyError> {
+        let issued = self.authority.issue(Role::Client, name, CERTIFICATE_VALIDITY, now)?;
+        let identity = Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
+        self.client_keys.push((identity.key_id(), KeyHolder { role: Role::Client, name: name.to_owned(), host: None }));
+        Ok(identity)
     }
 
     /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address

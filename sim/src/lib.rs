@@ -28,6 +28,7 @@ mod life;
 mod linearizability;
 mod machines;
 mod matrix;
+mod mirrors;
 mod mount;
 mod network;
 mod objects;

@@ -28,12 +28,31 @@ pub struct SimulatedDoors<'w> {
     directory: InodeId,
     kernel: Kernel,
     signed: Client,
+    /// The doors to the target of its mirror.
+    target: Option<Box<SimulatedDoors<'w>>>,
 }
 
 impl<'w> SimulatedDoors<'w> {
     /// Creates a place, and its owner. Must run in the process of `admin`.
     pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedDoors<'w>, AnyError> {
-        let (client, owner, (user, group)) = (admin.client(), place.directory(), DIRECTORY_OWNER);
+        let mut doors = SimulatedDoors::named(admin, gateway, place, place.directory()).await?;
+        if place == Place::Mirrored {
+            let target = SimulatedDoors::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
+            let [source_role, target_role] = [&doors, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
+            source_role.allow(&admin.client().identity().name).await?;
+            target_role.add(&source_role, &Default::default()).await?;
+            doors.target = Some(Box::new(target));
+        }
+        Ok(doors)
+    }
+
+    async fn named(
+        admin: &'w User,
+        gateway: &Gateway,
+        place: Place,
+        owner: String,
+    ) -> Result<SimulatedDoors<'w>, AnyError> {
+        let (client, (user, group)) = (admin.client(), DIRECTORY_OWNER);
         let name = FileName::new(&owner)?;
         let attributes = FileAttributes {
             mode: Some(DIRECTORY_MODE.into()),
@@ -59,7 +78,7 @@ impl<'w> SimulatedDoors<'w> {
             let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
             client.buckets().change(directory, BucketChange::Locking(Locking { default })).await?;
         }
-        Ok(SimulatedDoors { admin, kernel: mount(admin, &name).await?, name, directory, signed })
+        Ok(SimulatedDoors { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
     }
 
     async fn use_client(&self, operation: &Operation) -> Result<(), AnyError> {
@@ -205,6 +224,13 @@ impl Doors for SimulatedDoors<'_> {
         let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
         let done = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
         done.check().map_err(|failure| failure.message)
+    }
+
+    async fn mirror(&mut self) -> Result<&mut Self, String> {
+        let (client, target) = (self.admin.client(), self.target.as_mut().ok_or("the place has no mirror")?);
+        let (mirrors, progress) = (client.mirrors(Some(target.name.clone())), Default::default());
+        Box::pin(mirrors.run_round(client, Default::default(), &progress)).await.map_err(|error| error.to_string())?;
+        Ok(target)
     }
 
     async fn usage(&mut self) -> Result<(u64, u64), String> {

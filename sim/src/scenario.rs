@@ -24,6 +24,10 @@ pub enum Scenario {
     Machines,
     /// A cluster without user operations.
     Idle,
+    /// One cluster mirrors another, with faults at both sites and between them, and the sites switch.
+    Mirrors,
+    /// A mirror over a long distance.
+    MirrorSpeed,
     /// The story (scripted test) with this name.
     Story(&'static str),
     /// A client reports copies of chunks that cannot exist. The metadata nodes must refuse these reports.
@@ -52,7 +56,8 @@ impl Scenario {
     pub fn all() -> Vec<Scenario> {
         let stories = Story::all().into_iter().map(|story| Scenario::Story(story.name()));
         let last = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
-        [Scenario::Life, Scenario::Machines, Scenario::Idle].into_iter().chain(stories).chain(last).collect()
+        let first = [Scenario::Life, Scenario::Machines, Scenario::Idle, Scenario::Mirrors, Scenario::MirrorSpeed];
+        first.into_iter().chain(stories).chain(last).collect()
     }
 
     /// Returns the name that selects this scenario on the command line.
@@ -62,6 +67,8 @@ impl Scenario {
             Scenario::Life => "life",
             Scenario::Machines => "machines",
             Scenario::Idle => "idle",
+            Scenario::Mirrors => "mirrors",
+            Scenario::MirrorSpeed => "mirror-speed",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
             Scenario::Calls => "calls",
@@ -80,6 +87,8 @@ impl Scenario {
                 "Machines join, change disks and leave through power cuts, and give up no needed disk."
             }
             Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
+            Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
+            Scenario::MirrorSpeed => "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms.",
             Scenario::Story(name) => Story::named(name).map_or("", |story| story.sentence()),
             Scenario::Reports => "Metadata refuses reports of copies that cannot exist.",
             Scenario::Calls => "Nodes call each other over a bad network while some of them crash.",
@@ -113,7 +122,12 @@ impl Scenario {
             Scenario::Life | Scenario::Machines | Scenario::Story(_) | Scenario::Calls | Scenario::Seams => {
                 WorldSettings { link: Link::lossy(), ..WorldSettings::default() }
             }
-            Scenario::Idle | Scenario::Reports | Scenario::Failing(_) | Scenario::Leak(_) => WorldSettings::default(),
+            Scenario::Idle
+            | Scenario::Mirrors
+            | Scenario::MirrorSpeed
+            | Scenario::Reports
+            | Scenario::Failing(_)
+            | Scenario::Leak(_) => WorldSettings::default(),
         }
     }
 
@@ -126,6 +140,8 @@ impl Scenario {
             Scenario::Life => crate::life::play(world).await,
             Scenario::Machines => crate::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
+            Scenario::Mirrors => crate::mirrors::play(world).await,
+            Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,
                 None => Err(UnknownScenario(name.to_owned()).into()),

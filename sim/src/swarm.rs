@@ -102,6 +102,7 @@ impl RunPlan {
         let changes_modes = random.chance(300_000);
         RunPlan {
             shape: ClusterShape {
+                site: "",
                 metadata,
                 storage,
                 users,

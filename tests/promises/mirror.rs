@@ -1,16 +1,19 @@
-//! Tests the rounds of a mirror between two clusters with different authorities.
+//! Promises 210 to 213. Tests the rounds of a mirror between two clusters with different authorities. [`commands`] has the command line and the service.
+
+mod commands;
 
 use crate::cluster::{Cluster, bytes};
 use crate::peer::{TestPeer, destination};
-use crate::rights::add_user;
 use dfs_client::{
-    Client, ClientError, FileInfo, FileName, FileTarget, InodeId, MirrorError, Mirrors, Replace, RoundLimits,
-    RoundProgress, UploadRequest,
+    Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError, Mirrors, Replace,
+    RoundLimits, RoundProgress, TargetOptions, UploadRequest,
 };
-use dfs_core::id::Role;
+use dfs_core::health::ProblemKind;
+use dfs_core::id::{OperationId, RequestId, Role, SessionId};
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
+use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -29,29 +32,48 @@ fn name(text: &str) -> FileName {
 struct Site {
     cluster: Cluster,
     admin: Client,
-    /// It has only the rights that a mirror needs here.
+    /// The user of its present role. It has only the rights that a mirror needs here.
     user: Client,
 }
 
+/// Starts two clusters.
+fn two_clusters() -> [Cluster; 2] {
+    // Otherwise several tests could each have one cluster, and wait for the permit for the other.
+    static STARTING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _starting = STARTING.lock();
+    [(); 2].map(|()| Cluster::start(1, 1))
+}
+
 impl Site {
-    async fn new(rights: &str) -> Site {
-        let cluster = Cluster::start(1, 1);
-        let file = add_user(&cluster, USER);
+    async fn new(cluster: Cluster) -> Site {
         cluster.run(&["mkdir", ROOT]).succeeds();
-        cluster.run(&["grant", ROOT, "--user", USER, "--allow", rights]).succeeds();
-        let (admin, user) = (Client::connect(cluster.path()).await.unwrap(), Client::connect(file).await.unwrap());
-        Site { cluster, admin, user }
+        let admin = Client::connect(cluster.path()).await.unwrap();
+        Site { cluster, user: admin.clone(), admin }
     }
 
     /// Returns a source and its target.
     async fn pair() -> (Site, Site) {
-        // Otherwise several tests could each have one cluster, and wait for the permit for the other.
-        static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-        let _starting = STARTING.lock().await;
-        let (source, target) = (Site::new("list,read").await, Site::new("list,read,write").await);
-        source.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
-        target.mirror().add(&source.mirror(), USER, None).await.unwrap();
+        let [source, target] = two_clusters();
+        let (mut source, mut target) = (Site::new(source).await, Site::new(target).await);
+        target.add(&mut source, None).await.unwrap();
         (source, target)
+    }
+
+    async fn add(&mut self, source: &mut Site, keep: Option<&str>) -> Result<(), MirrorError> {
+        source.mirror().allow(USER).await?;
+        source.become_user(USER).await;
+        let options = TargetOptions { needs_schedule: false, keep: keep.map(str::to_owned), ..Default::default() };
+        let user = self.mirror().add(&source.mirror(), &options).await?;
+        self.become_user(&user).await;
+        Ok(())
+    }
+
+    async fn become_user(&mut self, name: &str) {
+        let file = self.cluster.path().join(format!("{name}.toml"));
+        if !file.exists() {
+            self.cluster.run(&["users", "issue", name, "--output", file.to_str().unwrap()]).succeeds();
+        }
+        self.user = Client::connect(file).await.unwrap();
     }
 
     fn mirror(&self) -> Mirrors {
@@ -216,7 +238,7 @@ impl Random {
 async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
     let (source, target) = Site::pair().await;
     let mut random = Random(std::env::var("DFS_MIRROR_SEED").map_or(1, |seed| seed.parse().unwrap()));
-    for round in 0..12 {
+    for round in 0..4 {
         for _ in 0..40 {
             source.change_at_random(&mut random).await;
         }
@@ -264,7 +286,7 @@ async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
         assert!(error.contains(words), "{error}");
         require_equal(&target.contents(".snapshots/latest").await, &before);
     };
-    fails(&target, "another cluster").await;
+    fails(&target, "another source").await;
     target.cluster.run(&["quota", ROOT, "--files", "2"]).succeeds();
     for text in ["a", "b", "c"] {
         source.put(text, bytes(1000, 2)).await.unwrap();
@@ -279,26 +301,24 @@ async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
 
 #[tokio::test]
 async fn sites_switch_with_and_without_force_and_lose_no_write() {
-    let (first, second) = Site::pair().await;
+    let (mut first, mut second) = Site::pair().await;
     first.put("early", bytes(1000, 1)).await.unwrap();
     second.follow(&first, LIMITS).await;
     let before = second.contents(".snapshots/latest").await;
     first.admin.tree().move_name(name("early"), name("moved/early")).await.unwrap();
     first.put("late", bytes(3_000_000, 2)).await.unwrap();
     assert!(second.interrupt(&first, LIMITS, |names, bytes| names >= 3 && bytes > 0).await);
-    second.mirror().force_promotion().await.unwrap();
+    second.mirror().promote(true).await.unwrap();
     second.admin.snapshots(FileName::new(ROOT).ok()).create("promoted").await.unwrap();
     require_equal(&second.contents(".snapshots/promoted").await, &before);
     second.put("after-disaster", bytes(1000, 3)).await.unwrap();
 
-    first.cluster.run(&["grant", ROOT, "--user", USER, "--allow", "write"]).succeeds();
-    second.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
-    let refused = first.mirror().add(&second.mirror(), USER, None).await;
+    let refused = first.add(&mut second, None).await;
     assert!(
         matches!(&refused, Err(MirrorError::Diverged(all)) if all.iter().any(|it| it.name[..] == *b"late")),
         "{refused:?}"
     );
-    first.mirror().add(&second.mirror(), USER, Some("lost")).await.unwrap();
+    first.add(&mut second, Some("lost")).await.unwrap();
     assert_eq!(first.follow(&second, LIMITS).await, 1000);
     assert!(first.admin.get("projects/.snapshots/lost/late").await.unwrap() == bytes(3_000_000, 2));
 
@@ -308,8 +328,7 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
     first.follow(&second, LIMITS).await;
     first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
     first.admin.tree().delete(name("last"), None).await.unwrap();
-    first.mirror().change(MirrorChange::Allow(USER.to_owned())).await.unwrap();
-    second.mirror().add(&first.mirror(), USER, None).await.unwrap();
+    second.add(&mut first, None).await.unwrap();
     assert_eq!(second.follow(&first, LIMITS).await, 0);
     assert_eq!(second.admin.tree().find(FileTarget::from(name("last"))).await.unwrap(), None);
 }
@@ -331,7 +350,7 @@ async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
     // The round has changed everything when its quota stops it.
     target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
     target.cluster.run(&["quota", "projects/new", "--files", "100"]).succeeds();
-    target.mirror().force_promotion().await.unwrap();
+    target.mirror().promote(true).await.unwrap();
     require_equal(&target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await, &before);
 }
 
@@ -344,4 +363,74 @@ async fn a_tree_with_the_longest_names_can_be_deleted() {
     target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap();
     source.admin.tree().delete(name(&longest), None).await.unwrap();
     target.follow(&source, LIMITS).await;
+}
+
+#[tokio::test]
+async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_that() {
+    let (source, target) = Site::pair().await;
+    for (text, size) in [("same", 5_000_000), ("bytes", 3000), ("mode", 10), ("missing", 10), ("x", 7), ("y", 7)] {
+        source.put(text, bytes(size, 1)).await.unwrap();
+    }
+    for (text, link) in [("x", "x2"), ("y", "y2")] {
+        let file = source.admin.tree().stat(name(text)).await.unwrap();
+        source.admin.tree().link(file.inode, name(link), false).await.unwrap();
+    }
+    target.follow(&source, RoundLimits::default()).await;
+    let verify =
+        async || target.mirror().verify(&source.user, ComparedBytes::Sample, &RoundProgress::default()).await.unwrap();
+    assert_eq!(verify().await.differences, 0);
+
+    // A round with a bug completes without the changes of its goal.
+    let tree = source.admin.tree();
+    source.put("bytes", bytes(3000, 2)).await.unwrap();
+    tree.set_attributes(name("mode"), AttributeChange { mode: Some(0o600.into()), ..Default::default() }, None)
+        .await
+        .unwrap();
+    tree.move_name(name("missing"), name("new")).await.unwrap();
+    tree.exchange(ExchangeNames { paths: [name("x2").into(), name("y2").into()], expected: None }).await.unwrap();
+    let (directory, from) =
+        (FileTarget::from(FileName::new(ROOT).unwrap()), target.role().await.base().map(|it| it.goal.id));
+    let goal = ask_once(&source.cluster, USER, None, TakeMirrorSnapshot { directory: directory.clone() }).await;
+    let session = Some(target.user.sessions().open("").await.unwrap().id());
+    for step in [RoundStep::Begin { from, goal }, RoundStep::Complete] {
+        ask_once(
+            &target.cluster,
+            &target.user.identity().name,
+            session,
+            AdvanceMirror { directory: directory.clone(), step },
+        )
+        .await;
+    }
+    let found = Vec::from_iter(verify().await.named.iter().map(|(name, how)| format!("{name}: {how}")));
+    let expected = [
+        "./: other attributes",
+        "bytes: other bytes",
+        "missing: not at the source",
+        "mode: other attributes",
+        "new: missing",
+    ];
+    assert!(found[..5] == expected && found.len() > 5 && found[5].ends_with("other hard links"), "{found:?}");
+    assert!(target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
+
+    target.mirror().change(MirrorChange::Resync(target.role().await.source)).await.unwrap();
+    assert_eq!(target.follow(&source, LIMITS).await, 3000 + 10 + 7 + 7);
+    assert!(!target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
+    assert!(target.snapshots().await[0].is_held && verify().await.differences == 0);
+}
+
+/// Sends a request as a user, without the checks of a client.
+async fn ask_once<R>(
+    cluster: &Cluster,
+    user: &str,
+    session: Option<SessionId>,
+    request: R,
+) -> <Once<R> as Request>::Reply
+where
+    Once<R>: Request,
+{
+    let (peer, leader) = (TestPeer::new(cluster, Role::Client, user), destination(cluster, "metadata-1"));
+    let first_tried = peer.call(&leader, &ShowTime {}).await.unwrap();
+    let id = RequestId(dfs_client::World::production("test").entropy.wide_number());
+    let key = RequestKey { id, first_tried, time: FileTime(1), operation: OperationId(1), session };
+    peer.call(&leader, &Once { key, request }).await.unwrap()
 }

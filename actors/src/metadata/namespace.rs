@@ -22,6 +22,7 @@ mod host;
 mod joining;
 mod keeper;
 mod location;
+mod mirror;
 mod object;
 mod operation;
 mod overview;
@@ -119,6 +120,8 @@ pub struct NamespaceServer {
     pub full_quotas: QuotaCount,
     /// The last reports of the services of machines.
     pub contacts: host::HostContacts,
+    /// The last reports of the processes that run mirrors.
+    pub mirrors: mirror::MirrorReports,
     /// Records decisions for operators.
     pub events: EventLog,
 }

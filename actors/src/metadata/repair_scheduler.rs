@@ -36,6 +36,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use round::{FoundGroups, RepairRound};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -93,6 +94,8 @@ pub struct RepairHandle {
     pub seat: Seat<RepairMessage>,
     /// When the actor last found that no copies were being made.
     no_copies_at: Arc<Mutex<Option<Instant>>>,
+    /// True if the last observation has found chunks without a usable copy.
+    lacks_chunks: Arc<AtomicBool>,
 }
 
 impl RepairHandle {
@@ -101,6 +104,12 @@ impl RepairHandle {
     #[must_use]
     pub fn no_copies_at(&self) -> Option<Instant> {
         *self.no_copies_at.lock()
+    }
+
+    /// Returns true if some chunks have no usable copy.
+    #[must_use]
+    pub fn lacks_chunks(&self) -> bool {
+        self.lacks_chunks.load(Ordering::Relaxed)
     }
 
     /// Returns the repair orders to send with the reply to a storage node's heartbeat, and counts them as sent. Renews the
@@ -253,6 +262,7 @@ impl RepairState {
 
     fn announce(&mut self) {
         let (summary, now) = (self.summary(), self.now());
+        self.arguments.handle.lacks_chunks.store(summary.chunks_unavailable > 0, Ordering::Relaxed);
         self.progress.announcer.observe(summary, now, &self.arguments.events);
     }
 

@@ -219,6 +219,8 @@ impl HeartbeatArguments {
         let (mut interval, mut answered, mut is_cut_off) =
             (registered.settings.heartbeat_interval(), Instant::now(), false);
         let (mut is_leaving, mut waiting) = (false, Vec::new());
+        // True if repair may have replaced copies of this node. The time before its start is unknown.
+        let mut was_away = true;
         loop {
             let began = Instant::now();
             let heartbeat = self.heartbeat(registered, position, is_leaving, &deletion, &probes);
@@ -232,6 +234,10 @@ impl HeartbeatArguments {
                     self.meter.answered.record(began.elapsed());
                     if std::mem::take(&mut is_cut_off) {
                         tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
+                    }
+                    was_away |= answered.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
+                    if *reply.lacks_chunks && std::mem::take(&mut was_away) {
+                        self.scrub.take_inventory();
                     }
                     (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
                     position.advance(reply.position);

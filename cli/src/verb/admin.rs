@@ -7,6 +7,7 @@ pub mod fsck;
 pub mod give_up;
 pub mod locks;
 pub mod meta;
+pub mod mirror;
 pub mod nodes;
 pub mod rebalance;
 pub mod settings;

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
     (
         "Maintain the cluster",
-        &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"],
+        &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "mirror", "upgrade"],
     ),
     (
         "Set up a cluster",

@@ -2,9 +2,9 @@
 
 use super::Problem;
 use crate::report::moment::span;
-use crate::report::rfc3339;
 use crate::report::words::{argument, disk_failure};
-use dfs_core::health::HostOutage;
+use crate::report::{mirror_name, rfc3339};
+use dfs_core::health::{HostOutage, MirrorFault};
 use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
@@ -12,7 +12,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::repair::WaitReason;
 use dfs_core::settings::write_quorum;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNodeInfo, UnhealthyNode};
+use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode};
 
 /// A message names at most this many nodes.
 const NAMED_NODES_MAX: usize = 4;
@@ -40,6 +40,40 @@ impl Remedy {
 pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
     let (message, Remedy { advice, command }) = words(problem, summary);
     Problem { cause: problem.clone(), message, advice, command }
+}
+
+fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, Remedy) {
+    let name = status.map_or("a directory".to_owned(), mirror_name);
+    let directory =
+        status.and_then(|it| it.directory.as_ref()).map_or("--help".to_owned(), |it| argument(format!("dfs:/{it}")));
+    let (target, activity) = (status.and_then(MirrorStatus::target), status.and_then(|it| it.activity.as_ref()));
+    let run = |advice: &str, verb: &str| advise(advice).run(format!("mirror {verb} {directory}"));
+    match (fault, activity.and_then(|it| it.failure.as_ref())) {
+        (MirrorFault::Unconfirmed, _) => (
+            format!(
+                "{name} is read-only since a recovery, because the sites of its mirror may have switched after the backup"
+            ),
+            run("look at `dfs-cli mirror status` at both sites; if its role is right, confirm it", "confirm"),
+        ),
+        (MirrorFault::Differs, _) => (
+            format!("the mirror of {name} differs from its source"),
+            run("`dfs-cli mirror verify` names the files; report this bug, and repair the copy", "resync"),
+        ),
+        (MirrorFault::Fails, Some(failure)) => {
+            (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
+        }
+        (MirrorFault::Fails | MirrorFault::Late, _) => (
+            format!("the mirror of {name} is {} behind", span(status.and_then(MirrorStatus::lag).unwrap_or_default())),
+            match activity {
+                _ if target.is_some_and(|target| target.is_paused) => run("it is paused; resume it", "resume"),
+                None => run(
+                    "no machine runs it; start the service on one that `dfs-cli mirror add` has given the keys",
+                    "status",
+                ),
+                Some(_) => run("check its limit and the link to the source; see its progress", "status"),
+            },
+        ),
+    }
 }
 
 fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
@@ -221,6 +255,7 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
             advise("check the clock of the leader, and release held snapshots if there are too many; list them").run("snapshot list"),
         ),
+        Reported::MirrorFaulty(root, fault) => mirror_fault(summary.mirrors.iter().find(|it| it.place.root == *root), *fault),
         Reported::WastefulFiles(quotas, files) => {
             let names = Vec::from_iter(files.iter().map(ToString::to_string)).join(", ");
             let worst = if names.is_empty() { names } else { format!("; the worst: {names}") };

@@ -8,7 +8,7 @@ use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::SnapshotRefusal;
-use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
+use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
 use dfs_transport::peers::CertificateFault;
@@ -65,6 +65,28 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::Snapshot(
             SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot | SnapshotRefusal::TooDeep,
         )) => "see `dfs-cli snapshot list`",
+        ClientError::Refused(Refusal::Mirror(refusal)) => match refusal {
+            MirrorRefusal::ReadOnly => {
+                "write at the other site; an administrator sees which with `dfs-cli mirror status`"
+            }
+            MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => {
+                "see `dfs-cli mirror status`"
+            }
+            MirrorRefusal::Paused => "run `dfs-cli mirror resume`",
+            MirrorRefusal::Unconfirmed => "see `dfs-cli mirror confirm --help`",
+            MirrorRefusal::RoundOpen | MirrorRefusal::NoCheckpoint => {
+                "wait for it; `dfs-cli mirror status` shows the progress"
+            }
+            MirrorRefusal::NeedsForce => "see `dfs-cli mirror promote --help`",
+            MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
+                "--keep NAME saves its present state as a held snapshot, and goes on"
+            }
+            MirrorRefusal::TooManyUsers => "remove the user of a site that is gone: dfs-cli users remove NAME",
+            MirrorRefusal::TooManySnapshots => "release those that are held; see `dfs-cli snapshot list`",
+            MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
+            MirrorRefusal::Superseded => "run the same command again",
+            MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => return None,
+        },
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"
         }

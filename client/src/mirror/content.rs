@@ -4,6 +4,7 @@
 //! A new file that needs several commits or several names is built in the work directory.
 
 use super::MirrorError;
+use super::equality::FilePair;
 use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
 use crate::download::{DownloadRequest, FileReader, FileRevision};
 use crate::error::ClientError;
@@ -49,6 +50,20 @@ impl Walk<'_> {
             self.target.link(file, path.clone(), false).await?;
         }
         Ok(())
+    }
+
+    /// Makes a file that was there before the round the copy of `wanted`. Returns false if it has other bytes, or either has hard links.
+    pub(super) async fn adopt(&self, live: &FileInfo, wanted: &FileInfo) -> Result<bool, MirrorError> {
+        let shape = |file: &FileInfo| (file.links, file.size, file.attributes.file_type);
+        if shape(live) != shape(wanted) || live.links > 1 {
+            return Ok(false);
+        }
+        let pair = FilePair { trees: [&self.source, &self.target], files: [wanted, live], memory: &self.memory };
+        let is_equal = pair.has_equal_content().await?;
+        if is_equal {
+            self.write_facts(live.inode, wanted).await?;
+        }
+        Ok(is_equal)
     }
 
     /// Changes the copy of a known file in place, so that all its names show the change.

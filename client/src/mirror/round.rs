@@ -14,7 +14,7 @@ use dfs_core::wire::metadata::{
     AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, MirrorGoal, MirrorRefusal, RoundStep, SnapshotAction,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -41,8 +41,12 @@ impl Default for RoundLimits {
 pub struct RoundProgress {
     /// The number of names that were compared.
     pub names: AtomicU64,
-    /// The bytes of files that were copied.
+    /// The number of those that are files.
+    pub files: AtomicU64,
+    /// The bytes of files that were copied or compared.
     pub bytes: AtomicU64,
+    /// The number of names of files in the goal, if all are compared. Otherwise zero.
+    pub total_files: AtomicU64,
 }
 
 /// The directory at the source.
@@ -86,8 +90,17 @@ impl SourceRoot<'_> {
     }
 }
 
-fn with_id(all: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
+pub(super) fn with_id(all: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
     all.iter().rfind(|info| info.id == id).cloned()
+}
+
+/// Returns the snapshots of the source of a target, after checking that `source` is a client of the right cluster.
+pub(super) async fn source_snapshots(source: &Client, role: &TargetRole) -> Result<Vec<SnapshotInfo>, MirrorError> {
+    let all = source.tree().snapshots_of(&FileTarget::Inode(role.source.root)).await;
+    if source.cluster_id().is_some_and(|cluster| cluster != role.source.cluster) {
+        return Err(MirrorError::OtherSource);
+    }
+    all.map_err(MirrorError::Source)
 }
 
 impl Mirrors {
@@ -110,21 +123,18 @@ impl Mirrors {
         }
         let author = SnapshotAuthor::Mirror(source.identity().name.clone());
         let root = SourceRoot { tree: source.tree(), directory: FileTarget::Inode(role.source.root), author };
-        let all = root.snapshots().await;
-        if source.cluster_id().is_some_and(|cluster| cluster != role.source.cluster) {
-            return Err(MirrorError::OtherSource);
-        }
-        let all = all?;
-        let has_lost_goal = role.round.as_ref().is_some_and(|round| with_id(&all, round.goal.id).is_none());
-        let base =
-            role.checkpoint.map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
-        if has_lost_goal && base.is_none() {
-            return Err(MirrorError::NoCommonSnapshot);
-        } else if has_lost_goal || role.is_restoring() {
+        let all = source_snapshots(source, &role).await?;
+        let base = role.base().map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
+        let open = role.round.as_ref().and_then(|round| with_id(&all, round.goal.id));
+        let has_lost_goal = role.round.is_some() && open.is_none();
+        if role.is_restoring() || has_lost_goal && base.is_some() {
             self.restore().await?;
-            role = TargetRole { round: None, ..role };
+            role.round = None;
         }
-        let first = base.as_ref().map_or(CommitNumber(0), |base| base.number);
+        // Without a base, a round can get another goal: it compares what it finds in the tree.
+        let open = open.filter(|_| role.round.is_some());
+        role.round.take_if(|_| has_lost_goal);
+        let first = base.as_ref().or(open.as_ref()).map_or(CommitNumber::NOW, |info| info.number);
         let own = root.release_before(all, first).await?;
         let goal = match &role.round {
             Some(round) => round.goal,
@@ -135,7 +145,8 @@ impl Mirrors {
         let begin = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         let copy = async |own: Snapshots| {
             // A restore takes the checkpoint again. From now on it cannot change before this session has lost the round.
-            let checkpoint = self.role().await?.checkpoint;
+            let TargetRole { checkpoint, round, .. } = self.role().await?;
+            let round = round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
             let differences = match &base {
                 Some(base) => (root.tree)
                     .differences(&root.directory, (&base.name, Some(&wanted.name)), limits.differences_bytes)
@@ -144,20 +155,42 @@ impl Mirrors {
                 None => None,
             };
             let changed = differences.map(|differences| ChangedNames::new(&differences));
+            progress.total_files.store(if changed.is_none() { wanted.files } else { 0 }, Ordering::Relaxed);
             let base = base.as_ref().zip(checkpoint).map(|(base, checkpoint)| [base.number, checkpoint.number]);
             let trees = [root.tree.clone(), own.tree];
-            Walk::new(trees, (status.place.root, goal, &wanted), base, changed, (limits, progress)).run().await
+            Walk::new(trees, (status.place.root, &round, &wanted), base, changed, (limits, progress)).run().await
         };
         self.in_round(begin, copy).await?;
         root.release_before(all, wanted.number).await?;
         Ok(goal)
     }
 
+    /// Copies the last state of a demoted source.
+    ///
+    /// # Errors
+    /// Those of [`Mirrors::run_round`], or [`MirrorError::NotDemoted`].
+    pub async fn run_last_round(
+        &self,
+        source: &Client,
+        limits: RoundLimits,
+        progress: &RoundProgress,
+    ) -> Result<(), MirrorError> {
+        // An open round, and then a snapshot that no round has recorded, may be from before the demotion. A source can also have been
+        // writable again since an earlier demotion, so only a goal that this call has taken counts.
+        let earlier = source_snapshots(source, &self.role().await?).await?;
+        loop {
+            let goal = self.run_round(source, limits, progress).await?;
+            if with_id(&earlier, goal.id).is_none() {
+                return if goal.is_last { Ok(()) } else { Err(MirrorError::NotDemoted) };
+            }
+        }
+    }
+
     /// Undoes the open round.
     pub(super) async fn restore(&self) -> Result<(), MirrorError> {
         let request = RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
         let restore =
-            async |own: Snapshots| own.roll_back(&request, &|| ()).await?.check().map_err(MirrorError::Snapshots);
+            async |own: Snapshots| own.roll_back(&request, &|| ()).await?.check().map_err(MirrorError::Failed);
         self.in_round(RoundStep::Restore, restore).await
     }
 

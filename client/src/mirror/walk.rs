@@ -3,6 +3,8 @@
 //! An inode of the source is *known* if the base has it: the snapshot of the last round. Its inode at the target is then the one with
 //! the same path in the checkpoint, whatever an interrupted run has done to the tree. What is in the way moves to the *work directory*,
 //! which is deleted last. So a known file or directory can always get its new name.
+//!
+//! Without a base, a file that was there before the round stays only if it has the right bytes.
 
 use super::MirrorError;
 use super::round::{RoundLimits, RoundProgress};
@@ -15,7 +17,7 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     DeleteFile, DirectoryInfo, FileAttributes, FileInfo, FilePath, FileTarget, ListEntry, ListInSnapshot, ListLevel,
-    MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts, SnapshotInfo, TraceInode, TracedInode,
+    MirrorGoal, MirrorRound, MoveName, OpenInSnapshot, SetMirroredFacts, SnapshotInfo, TraceInode, TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct Walk<'p> {
     pub target: Tree,
     root: InodeId,
     goal: MirrorGoal,
+    /// See [`MirrorRound::first_commit`].
+    first_commit: CommitNumber,
     /// The root in the goal.
     top: Revision,
     /// The numbers of the base at the source, and of the checkpoint.
@@ -93,7 +97,7 @@ pub(super) struct KnownFile {
 impl<'p> Walk<'p> {
     pub fn new(
         [source, target]: [Tree; 2],
-        (root, goal, snapshot): (InodeId, MirrorGoal, &SnapshotInfo),
+        (root, &MirrorRound { goal, first_commit, .. }, snapshot): (InodeId, &MirrorRound, &SnapshotInfo),
         base: Option<[CommitNumber; 2]>,
         changed: Option<ChangedNames>,
         (limits, progress): (RoundLimits, &'p RoundProgress),
@@ -101,7 +105,22 @@ impl<'p> Walk<'p> {
         let (work, moving) = Default::default();
         let (linked, memory) = (std::array::from_fn(|_| Mutex::default()), Semaphore::new(TRANSFERS_BYTES_MAX));
         let top = Revision { inode: snapshot.root.in_snapshots(), commit: snapshot.number };
-        Walk { source, target, root, goal, top, base, changed, limits, progress, work, moving, linked, memory }
+        Walk {
+            source,
+            target,
+            root,
+            goal,
+            first_commit,
+            top,
+            base,
+            changed,
+            limits,
+            progress,
+            work,
+            moving,
+            linked,
+            memory,
+        }
     }
 
     /// Changes the tree until it equals the goal, or one name fails.
@@ -185,7 +204,9 @@ impl<'p> Walk<'p> {
             }
             Step::Listed(entry) => (name_of(&entry), Some(*entry)),
         };
+        let is_file = matches!(wanted, Some(ListEntry::File(_)));
         let further = self.place(directory, name, wanted).await?;
+        self.progress.files.fetch_add(is_file.into(), Ordering::Relaxed);
         self.progress.names.fetch_add(1, Ordering::Relaxed);
         Ok(further)
     }
@@ -207,6 +228,9 @@ impl<'p> Walk<'p> {
         let is_right = match (&live, &wanted, &known) {
             (None, ..) | (_, None, _) => false,
             (Some(live), _, Some((copy, _))) => live.inode() == copy.inode().original(),
+            (Some(ListEntry::File(live)), Some(ListEntry::File(wanted)), None) if self.base.is_none() => {
+                live.commit >= self.first_commit || self.adopt(live, wanted).await?
+            }
             // An earlier run of this round has created what the checkpoint lacks.
             (Some(live), Some(wanted), None) => {
                 is_directory(live) == is_directory(wanted) && !self.is_in_checkpoint(live).await?

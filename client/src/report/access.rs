@@ -40,7 +40,7 @@ pub struct UserSettingsReport {
 }
 
 impl From<UserSettings> for UserSettingsReport {
-    fn from(UserSettings { owner, quota, lock_days, is_disabled }: UserSettings) -> UserSettingsReport {
+    fn from(UserSettings { owner, quota, lock_days, is_disabled, .. }: UserSettings) -> UserSettingsReport {
         let (uid, gid) = owner.map(|owner| (owner.user, owner.group)).unzip();
         UserSettingsReport {
             uid,

@@ -23,6 +23,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         .gateways
         .iter()
         .map(|it| format!("gateway-{} on {} is {}", it.address.node, it.host, words::gateway_state(it)));
+    let mirrors = summary.mirrors.iter().map(|it| format!("{}: {}", super::mirror_name(it), super::mirror_line(it)));
     let lines = [
         ("cluster", summary.cluster.to_string()),
         ("leader", format!("{leader} at {address} (term {term}, log index {applied})")),
@@ -36,6 +37,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         ("domains", domains(summary)),
         ("balance", words::balance_progress(&summary.repair)),
         ("backups", backups(summary)),
+        ("mirrors", mirrors.collect::<Vec<_>>().join("\n")),
         ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
     ];
     lines.into_iter().filter(|(_, text)| !text.is_empty()).collect()

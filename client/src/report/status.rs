@@ -27,6 +27,8 @@ pub struct StatusReport {
     pub storage: StorageStatus,
     /// The S3 gateways that machines run.
     pub gateways: Vec<super::node::GatewayReport>,
+    /// The directories with a role in a mirror; the 64 worst ones if there are more.
+    pub mirrors: Vec<super::MirrorReport>,
     /// The backups of the metadata.
     pub backups: BackupStatus,
     /// Number of files.
@@ -81,6 +83,7 @@ impl StatusReport {
             metadata: summary.into(),
             storage: summary.into(),
             gateways: summary.gateways.iter().map(Into::into).collect(),
+            mirrors: summary.mirrors.iter().map(Into::into).collect(),
             backups: BackupStatus { nodes: summary.backups, latest_age_ms: summary.backup_age_ms },
             files: summary.files,
             file_bytes: summary.file_bytes,

@@ -424,6 +424,7 @@ impl Dispatch for Member {
                             entry,
                             rights: Rights::ALL,
                             is_sealed: false,
+                            is_read_only: false.into(),
                             locations: GroupPage::default(),
                         })
                     };
@@ -434,6 +435,7 @@ impl Dispatch for Member {
                         entry: metadata.with(|it| it.find(&target)),
                         rights: Rights::ALL,
                         is_sealed: false,
+                        is_read_only: false.into(),
                     };
                     answer(inbound, metadata, leading, |r: FindEntry| Ok(found(r.target))).await;
                 }

@@ -62,6 +62,10 @@ problem_kinds! {
     RevocationsFull        "revocations_full"          Degraded    Leader;
     AccessSecretLost       "access_secret_lost"        Degraded    Leader;
     SnapshotsLate          "snapshots_late"            Degraded    Leader;
+    MirrorUnconfirmed      "mirror_unconfirmed"        Degraded    Leader;
+    MirrorDiffers          "mirror_differs"            Degraded    Leader;
+    MirrorFails            "mirror_fails"              Degraded    Leader;
+    MirrorLate             "mirror_late"               Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;
     Incomplete             "incomplete"                Notice      Leader;
     FewHosts               "few_hosts"                 Notice      Leader;

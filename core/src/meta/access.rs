@@ -18,7 +18,7 @@ pub mod key;
 mod listing;
 mod lock;
 pub mod lost_claim;
-mod mirror;
+pub mod mirror;
 mod object;
 mod past;
 mod permit;

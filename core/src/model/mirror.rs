@@ -1,12 +1,14 @@
 //! Mirrors. A root of one cluster, the *target*, follows the snapshots of a root of another one, the *source*. See ADR 0064.
 
-use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget};
+use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
 use crate::limit::{MIRROR_SNAPSHOTS_MAX, MIRROR_USERS_MAX};
 use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::NonZeroU64;
+use std::time::Duration;
 
 /// The name of the snapshot that the last complete round has taken at a target.
 pub const LATEST_SNAPSHOT: &str = "latest";
@@ -23,6 +25,7 @@ pub struct Mirror {
 
 /// Whether a root is copied, or is the copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "few roots have a role")]
 pub enum MirrorRole {
     /// Other clusters copy it.
     Source(SourceRole),
@@ -48,10 +51,34 @@ pub struct TargetRole {
     pub user: String,
     /// True if that user may begin no round.
     pub is_paused: bool,
+    /// How often and how fast it copies.
+    pub pace: MirrorPace,
+    /// When it became a target.
+    pub added: ClusterTime,
+    /// The last comparison of the checkpoint with its source, since the last resync.
+    pub verified: Option<MirrorVerdict>,
     /// The last complete round. While no round is open, the tree equals its snapshot.
     pub checkpoint: Option<MirrorCheckpoint>,
     /// The round that has begun, and is not complete.
     pub round: Option<MirrorRound>,
+}
+
+/// How often and how fast a target copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPace {
+    /// The time from the start of one round to that of the next, at least [`MirrorPace::INTERVAL_MIN`].
+    pub interval: Duration,
+    /// The limit for the contents of files that it reads from the source.
+    pub bytes_per_second_max: Option<NonZeroU64>,
+}
+
+/// The result of comparing a checkpoint with its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorVerdict {
+    /// When it was recorded.
+    pub time: ClusterTime,
+    /// The number of names that differ.
+    pub differences: u64,
 }
 
 /// Identifies a source.
@@ -83,6 +110,8 @@ pub struct MirrorRound {
     pub began: ClusterTime,
     /// The only session that can change the tree.
     pub session: Option<SessionId>,
+    /// Files with this commit number or a higher one were written for this goal.
+    pub first_commit: CommitNumber,
     /// The directories whose quotas the round has exceeded. They are checked again at its end.
     pub overdrawn: BTreeSet<InodeId>,
 }
@@ -96,6 +125,8 @@ pub struct MirrorCheckpoint {
     pub began: ClusterTime,
     /// The number of the snapshot [`LATEST_SNAPSHOT`].
     pub number: CommitNumber,
+    /// False after [`MirrorChange::Resync`]. The next round then compares both trees, and does not start from this one.
+    pub is_common: bool,
 }
 
 /// Changes the role of a directory. Only an administrator can do that.
@@ -118,6 +149,10 @@ pub enum MirrorChange {
     Pause,
     /// Ends a pause.
     Resume,
+    /// Changes how often and how fast a target copies.
+    SetPace(MirrorPace),
+    /// Holds the checkpoint of a target, and makes the next round compare both trees. The source may be another one.
+    Resync(MirrorSource),
     /// Makes a source read-only.
     Demote,
     /// Makes a target or a demoted source writable.
@@ -127,7 +162,7 @@ pub enum MirrorChange {
     },
     /// Confirms the role after a recovery.
     Confirm,
-    /// Makes it an ordinary root. Its files and snapshots stay.
+    /// Makes it an ordinary root. Its files and snapshots stay. Like a promotion, this disables the user of a target.
     Remove,
 }
 
@@ -138,7 +173,11 @@ pub struct NewTarget {
     pub source: MirrorSource,
     /// See [`TargetRole::user`]. It needs the rights `list`, `read` and `write`.
     pub user: String,
-    /// A snapshot that both sides have. Without one, the directory must be empty.
+    /// See [`TargetRole::pace`].
+    pub pace: MirrorPace,
+    /// If true, the directory gets [`NewTarget::SCHEDULE`] unless it has a schedule.
+    pub needs_schedule: bool,
+    /// A snapshot that both sides have. Without one, all that is in the directory counts as changes.
     pub common: Option<SnapshotId>,
     /// The name of a held snapshot for what was written since that. Without it, such changes are refused.
     pub keep: Option<String>,
@@ -151,7 +190,7 @@ pub struct TakeMirrorSnapshot {
     pub directory: FileTarget,
 }
 
-/// Begins or completes a round. The key of the request must have a session.
+/// Begins or completes a round. The key of the request must have a session, except for [`RoundStep::Verified`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceMirror {
     /// The target.
@@ -163,9 +202,9 @@ pub struct AdvanceMirror {
 /// A step of a round. The first two give the round to the session of their request, and take it from any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundStep {
-    /// Begins a round, or resumes the one with this goal.
+    /// Begins a round, or resumes the one with this goal. A round without a base can also get another goal.
     Begin {
-        /// The id of the checkpoint that the caller has seen before it chose the goal.
+        /// The id of [`TargetRole::base`], as the caller has seen it before it chose the goal.
         from: Option<SnapshotId>,
         /// The goal.
         goal: MirrorGoal,
@@ -174,6 +213,8 @@ pub enum RoundStep {
     Restore,
     /// Takes the snapshot [`LATEST_SNAPSHOT`], because the tree equals the goal.
     Complete,
+    /// Records that this many names differ between the checkpoint and its source.
+    Verified(u64),
 }
 
 /// Gives an inode of a target exactly these facts. Only the session of a round can do that.
@@ -259,6 +300,22 @@ impl Mirror {
     }
 }
 
+impl MirrorPace {
+    /// The shortest interval.
+    pub const INTERVAL_MIN: Duration = Duration::from_secs(1);
+}
+
+impl Default for MirrorPace {
+    fn default() -> MirrorPace {
+        MirrorPace { interval: Duration::from_secs(60), bytes_per_second_max: None }
+    }
+}
+
+impl NewTarget {
+    /// The usual schedule of a target. Its snapshots outlast the deletion or the encryption of all files at the source.
+    pub const SCHEDULE: SnapshotSchedule = SnapshotSchedule { hourly: 24, daily: 7, weekly: 0, monthly: 0 };
+}
+
 impl TargetRole {
     /// Checks that the tree equals a snapshot of the source, and returns that checkpoint.
     ///
@@ -267,6 +324,18 @@ impl TargetRole {
     pub fn check_complete(&self) -> Result<MirrorCheckpoint, MirrorRefusal> {
         let checkpoint = self.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
         if self.round.is_none() { Ok(checkpoint) } else { Err(MirrorRefusal::RoundOpen) }
+    }
+
+    /// Returns the checkpoint if the next round can start from it.
+    #[must_use]
+    pub fn base(&self) -> Option<MirrorCheckpoint> {
+        self.checkpoint.filter(|checkpoint| checkpoint.is_common)
+    }
+
+    /// Returns the age of the checkpoint, or of the target if it has none.
+    #[must_use]
+    pub fn lag(&self, now: ClusterTime) -> Duration {
+        now.since(self.checkpoint.map_or(self.added, |checkpoint| checkpoint.began))
     }
 
     /// Returns true if the open round restores the checkpoint.
@@ -293,6 +362,8 @@ impl fmt::Display for MirrorChange {
             MirrorChange::Add(_) => f.write_str("added the mirror"),
             MirrorChange::Pause => f.write_str("paused the mirror"),
             MirrorChange::Resume => f.write_str("resumed the mirror"),
+            MirrorChange::SetPace(_) => f.write_str("changed the pace of the mirror"),
+            MirrorChange::Resync(_) => f.write_str("begun a resync"),
             MirrorChange::Demote => f.write_str("demoted this site"),
             MirrorChange::Promote { is_forced: false } => f.write_str("promoted this site"),
             MirrorChange::Promote { is_forced: true } => f.write_str("forced the promotion of this site"),

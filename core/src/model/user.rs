@@ -15,6 +15,8 @@ pub struct UserSettings {
     pub lock_days: u32,
     /// True if all requests of the user are refused.
     pub is_disabled: bool,
+    /// True for the user of a mirror. No grant to a group applies to it, not even one to everyone.
+    pub is_mirror: bool,
 }
 
 /// Like [`AddUser`], with settings. A home that did not exist gets the owner in the settings, and then the mode 0700.

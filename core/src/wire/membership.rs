@@ -154,6 +154,9 @@ pub struct HeartbeatReply {
     pub revocations: u64,
     /// See [`Registered::level`].
     pub level: FormatLevel,
+    /// True if some chunks have no usable copy. A node that was away takes an inventory then: it may have copies that repair
+    /// has replaced.
+    pub lacks_chunks: crate::format::Added<2, bool>,
 }
 
 /// Requests up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries of the revocation list, oldest first.

@@ -172,6 +172,7 @@ crate::requests! {
         145 advance_mirror  Once<AdvanceMirror>      => ()                [Client, Metadata] Write;
         146 set_mirrored_facts Once<SetMirroredFacts> => ()               [Client, Metadata] Write;
         147 trace_inode     TraceInode               => Option<TracedInode> [Client, Metadata] Read;
+        148 report_mirror   ReportMirror             => MirrorStatus      [Client, Metadata] Write;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

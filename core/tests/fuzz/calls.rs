@@ -25,5 +25,5 @@ calls! {
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ResumeSession,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
-    Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode,
+    Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror,
 }

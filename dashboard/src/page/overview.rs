@@ -2,13 +2,14 @@
 
 use super::chart::{Series, Unit, chart};
 use super::command::{advice, capitalised, command};
-use super::element::{bar, card, counted, grouped, node_link, space_bar};
+use super::element::{bar, card, counted, grouped, node_link, space_bar, table};
 use super::tone::Tone;
 use super::{Context, events, nodes, repair};
 use crate::growth::Forecast;
 use crate::observation::LeaderReport;
 use crate::route::Route;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
+use dfs_client::report::{mirror_line, mirror_name};
 use dfs_core::id::NodeName;
 use dfs_core::traffic::{TrafficRates, TransferRate};
 use dfs_core::unit::ByteCount;
@@ -64,8 +65,18 @@ fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
     html! {
         div.tiles { (tiles(&report.summary, context.observation.growth.forecast(report.summary.usable.free_bytes))) }
         div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) }
+        @if !report.summary.mirrors.is_empty() { (mirrors(&report.summary)) }
         (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest)))
     }
+}
+
+fn mirrors(summary: &ClusterSummary) -> Markup {
+    let rows = html! {
+        @for status in summary.mirrors.iter() {
+            tr { th scope="row" { (mirror_name(status)) } td.wide { (capitalised(&mirror_line(status))) } }
+        }
+    };
+    card("Mirrors", command("dfs-cli mirror status"), table("Mirrors", &[("Directory", ""), ("State", "")], rows))
 }
 
 fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {

@@ -138,7 +138,13 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     };
     let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
     let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![full], is_partial: true };
-    let root = RootInfo { inode: InodeId(2), directory: name.into(), schedule: Default::default(), kept_bytes: 1 };
+    let root = RootInfo {
+        inode: InodeId(2),
+        directory: name.into(),
+        schedule: Default::default(),
+        has_mirror: false,
+        kept_bytes: 1,
+    };
     let snapshot = SnapshotInfo {
         id: SnapshotId(1),
         number: CommitNumber(1),

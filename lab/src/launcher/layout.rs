@@ -57,6 +57,11 @@ impl Layout {
         self.0.join("hosts")
     }
 
+    /// Returns the directory of the first machine, if this is a local cluster.
+    pub fn first_machine(&self) -> Option<PathBuf> {
+        std::fs::read_dir(self.hosts()).ok()?.flatten().map(|entry| entry.path()).min()
+    }
+
     /// Returns the file that commands lock.
     pub fn lock(&self) -> PathBuf {
         self.0.join("lock")

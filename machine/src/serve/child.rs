@@ -5,8 +5,8 @@ use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
 use crate::system::NodeProcess;
 use dfs_core::backoff::Backoff;
-use dfs_core::id::NodeName;
 use dfs_core::id::Role;
+use dfs_core::id::{InodeId, NodeName};
 use dfs_transport::world::{Entropy, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,14 +29,22 @@ enum ChildState {
     Stopping { process: Box<dyn NodeProcess>, since: Instant },
 }
 
+/// What a child process runs.
+#[derive(Clone, PartialEq)]
+enum Job {
+    Node(MachineNode),
+    /// The mirror of this directory.
+    Mirror(InodeId),
+}
+
 struct Child {
-    node: MachineNode,
+    job: Job,
     state: ChildState,
     /// The number of starts in a row that have ended early.
     failures: u32,
 }
 
-/// The processes of the nodes of a machine.
+/// The processes of the nodes and the mirrors of a machine.
 pub struct Children {
     directory: MachineDirectory,
     entropy: Entropy,
@@ -48,16 +56,14 @@ impl Children {
         Children { directory: directory.clone(), entropy: world.entropy.clone(), children: Vec::new() }
     }
 
-    /// Stops the nodes that are not `wanted` as they are, and starts the wanted ones that do not run.
-    pub fn follow(&mut self, wanted: &[MachineNode]) {
-        self.children.retain_mut(|child| wanted.contains(&child.node) && !child.is_stopping() || !child.stop());
-        for node in wanted {
-            if self.children.iter().all(|child| child.node.name != node.name) {
-                self.children.push(Child {
-                    node: node.clone(),
-                    state: ChildState::Waiting { until: Instant::now() },
-                    failures: 0,
-                });
+    /// Stops the nodes and the mirrors that are not wanted as they are, and starts the wanted ones that do not run.
+    pub fn follow(&mut self, nodes: &[MachineNode], mirrors: &[InodeId]) {
+        let wanted =
+            Vec::from_iter(nodes.iter().cloned().map(Job::Node).chain(mirrors.iter().copied().map(Job::Mirror)));
+        self.children.retain_mut(|child| wanted.contains(&child.job) && !child.is_stopping() || !child.stop());
+        for job in wanted {
+            if self.children.iter().all(|child| child.job.name() != job.name()) {
+                self.children.push(Child { job, state: ChildState::Waiting { until: Instant::now() }, failures: 0 });
             }
         }
         self.tend();
@@ -66,10 +72,15 @@ impl Children {
     /// Notices the nodes that have ended, and starts them again when their pause is over.
     pub fn tend(&mut self) {
         for child in &mut self.children {
-            let name = child.node.name;
+            let name = child.job.name();
             let failure = match &mut child.state {
-                ChildState::Waiting { until } if is_due(&self.directory, &child.node, *until) => {
-                    match self.directory.system.start(self.directory.root(), &child.node) {
+                ChildState::Waiting { until } if is_due(&self.directory, &child.job, *until) => {
+                    let (system, machine) = (&self.directory.system, self.directory.root());
+                    let started = match &child.job {
+                        Job::Node(node) => system.start(machine, node),
+                        Job::Mirror(root) => system.start_mirror(machine, *root),
+                    };
+                    match started {
                         Ok(process) => {
                             child.state = ChildState::Running { process, since: Instant::now() };
                             continue;
@@ -84,7 +95,7 @@ impl Children {
                 }
                 _ => continue,
             };
-            if child.node.home.is_some() {
+            if child.job.node().is_some_and(|node| node.home.is_some()) {
                 tracing::info!("{failure}");
                 child.state = ChildState::Waiting { until: Instant::now() };
                 continue;
@@ -98,13 +109,14 @@ impl Children {
 
     /// Returns true if all nodes are of a local cluster, and none runs.
     pub fn are_idle(&self) -> bool {
-        let is_idle = |child: &Child| child.node.home.is_some() && matches!(child.state, ChildState::Waiting { .. });
-        !self.children.is_empty() && self.children.iter().all(is_idle)
+        let mut nodes = self.children.iter().filter_map(|child| Some((child.job.node()?, &child.state))).peekable();
+        nodes.peek().is_some()
+            && nodes.all(|(node, state)| node.home.is_some() && matches!(state, ChildState::Waiting { .. }))
     }
 
     /// Returns the nodes that do not run, or that keep ending.
     pub fn down(&self) -> BTreeSet<NodeName> {
-        self.children.iter().filter(|child| !child.is_well()).map(|child| child.node.name).collect()
+        self.children.iter().filter(|child| !child.is_well()).filter_map(|child| Some(child.job.node()?.name)).collect()
     }
 
     pub fn are_stopped(&self) -> bool {
@@ -113,12 +125,24 @@ impl Children {
 
     /// Describes the nodes in one line.
     pub fn status(&self) -> String {
-        let names = |children: Vec<&Child>| {
-            children.iter().map(|child| child.node.name.to_string()).collect::<Vec<_>>().join(", ")
-        };
+        let names =
+            |children: Vec<&Child>| children.iter().map(|child| child.job.name()).collect::<Vec<_>>().join(", ");
         match self.children.iter().partition::<Vec<_>, _>(|child| child.is_well()) {
             (running, others) if others.is_empty() => format!("running: {}", names(running)),
             (running, others) => format!("not running: {}; running: {}", names(others), names(running)),
+        }
+    }
+}
+
+impl Job {
+    fn node(&self) -> Option<&MachineNode> {
+        if let Job::Node(node) = self { Some(node) } else { None }
+    }
+
+    fn name(&self) -> String {
+        match self {
+            Job::Node(node) => node.name.to_string(),
+            Job::Mirror(root) => format!("mirror-{root}"),
         }
     }
 }
@@ -142,11 +166,11 @@ impl Child {
                 self.state = ChildState::Stopping { process, since: Instant::now() };
             }
             ChildState::Stopping { mut process, since } => {
-                let limit = stop_time(self.node.name.role);
+                let limit = self.job.node().map_or(NODE_STOP_WITHIN, |node| stop_time(node.name.role));
                 if process.exit().is_some() {
                     return true;
                 } else if since.elapsed() > limit + KILL_WITHIN {
-                    tracing::error!("{} cannot be killed; its disk probably hangs", self.node.name);
+                    tracing::error!("{} cannot be killed; its disk probably hangs", self.job.name());
                     return true;
                 } else if since.elapsed() > limit {
                     process.kill();
@@ -164,8 +188,8 @@ pub fn stop_time(role: Role) -> Duration {
 }
 
 /// Returns true if a node that is down should start now. That of a local cluster waits for a request instead of the time `until`.
-fn is_due(directory: &MachineDirectory, node: &MachineNode, until: Instant) -> bool {
-    directory
-        .home_of(node)
+fn is_due(directory: &MachineDirectory, job: &Job, until: Instant) -> bool {
+    job.node()
+        .and_then(|node| directory.home_of(node))
         .map_or(until <= Instant::now(), |home| directory.system.has(&home.join(crate::local::START)))
 }

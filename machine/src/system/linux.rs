@@ -134,18 +134,28 @@ impl System for Linux {
         if let Some(home) = &node.home {
             return Ok(Box::new(crate::local::start(&directory.join(home), &arguments)?));
         }
-        // A package may have replaced the program since the service started. A node must not get the new one by a crash.
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0("dfs-cli").args(arguments);
-        let is_own = |name: &OsString| {
-            ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
-        };
-        for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
-            command.env_remove(name);
-        }
-        // With a process group of its own, a node gets one signal for Ctrl-C, from the service.
-        Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
+        start_self(&arguments)
     }
+
+    fn start_mirror(&self, directory: &Path, root: dfs_client::InodeId) -> io::Result<Box<dyn NodeProcess>> {
+        let (root, parent) = (root.to_string(), std::process::id().to_string());
+        let arguments = ["serve", "--mirror", &root, "--end-with-parent", &parent, "--dir"];
+        start_self(&[&arguments.map(OsString::from)[..], &[directory.into()]].concat())
+    }
+}
+
+/// Starts the program of this process. A package may have replaced its file, and a child must not get the new one by a crash.
+fn start_self(arguments: &[OsString]) -> io::Result<Box<dyn NodeProcess>> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("dfs-cli").args(arguments);
+    let is_own = |name: &OsString| {
+        ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+    };
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
+        command.env_remove(name);
+    }
+    // With a process group of its own, a child gets one signal for Ctrl-C, from the service.
+    Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
 }
 
 impl NodeProcess for Child {

@@ -93,8 +93,8 @@ impl Volume {
         self.enter_found(&name, &found, asked).ok_or(Errno::NOENT)
     }
 
-    /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
-    /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
+    /// Fails with `EACCES` unless the user of the mount has these rights on an inode, or with `EROFS` in a read-only mirror. The cluster
+    /// checks each request anyway, but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
     pub async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
         if needed.has(Right::Write) {
             inode.check_mutable()?;
@@ -105,7 +105,9 @@ impl Volume {
         } else if self.refresh(inode).await? == Validity::Gone {
             return Err(Errno::STALE);
         }
-        if is_allowed(&inode.state.lock()) { Ok(()) } else { Err(Errno::ACCESS) }
+        let state = inode.state.lock();
+        let is_read_only = state.is_read_only && needed.has(Right::Write);
+        if is_allowed(&state) { Ok(()) } else { Err(if is_read_only { Errno::ROFS } else { Errno::ACCESS }) }
     }
 
     /// Like [`Volume::enter`], with the rights and the seal that the reply has.
@@ -147,11 +149,11 @@ impl Volume {
 
     /// Asks the cluster what has a name. The reply also locates a small file, which saves its first read a request.
     async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
-        let OpenedEntry { entry, rights, is_sealed, locations } = self.request_name(name).await?;
+        let OpenedEntry { entry, rights, is_sealed, is_read_only, locations } = self.request_name(name).await?;
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }
-        Ok(FoundEntry { entry, rights, is_sealed })
+        Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
     /// Compares what a request from the time `asked` has found under a name with the known names.

@@ -13,9 +13,9 @@ impl Volume {
         let Some(start) = self.live.in_snapshot(id)? else {
             return self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno);
         };
-        let OpenedEntry { entry, rights, is_sealed, .. } =
+        let OpenedEntry { entry, rights, is_sealed, is_read_only, .. } =
             self.client.tree().open_in_snapshot(&OpenInSnapshot { start, name: None }).await.map_err(errno)?;
-        Ok(FoundEntry { entry, rights, is_sealed })
+        Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
     /// Requests what has a name.

@@ -18,6 +18,8 @@ pub struct ClusterShape {
     pub snapshot_entries: u64,
     /// True if the authority is a root, so that the cluster can get an issuer and renew certificates.
     pub has_root: bool,
+    /// What the names of its machines begin with. Each cluster of a run needs its own.
+    pub site: &'static str,
 }
 
 impl ClusterShape {
@@ -31,6 +33,7 @@ impl ClusterShape {
             gateways: 0,
             snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT,
             has_root: false,
+            site: "",
         }
     }
 }

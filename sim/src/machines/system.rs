@@ -179,6 +179,10 @@ impl System for SimSystem {
         }))
     }
 
+    fn start_mirror(&self, _: &Path, _: dfs_client::InodeId) -> io::Result<Box<dyn NodeProcess>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn start(&self, _: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
         let control = Arc::new(ProcessControl::default());
         self.starts.send((node.name, control.clone())).map_err(io::Error::other)?;

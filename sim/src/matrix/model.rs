@@ -33,14 +33,16 @@ pub enum Place {
     Bucket,
     /// A bucket that gets snapshots. One of them is restored at the end.
     Snapshots,
+    /// A bucket that is the source of a mirror. Its target shows the same through each door, and refuses each cell.
+    Mirrored,
     Versioned,
     /// Each new version gets a retention.
     Locked,
 }
 
 impl Place {
-    pub const ALL: [Place; 6] =
-        [Place::Plain, Place::Quota, Place::Bucket, Place::Snapshots, Place::Versioned, Place::Locked];
+    pub const ALL: [Place; 7] =
+        [Place::Plain, Place::Quota, Place::Bucket, Place::Snapshots, Place::Mirrored, Place::Versioned, Place::Locked];
 
     pub fn directory(self) -> String {
         format!("doors-{self:?}").to_lowercase()
@@ -123,6 +125,8 @@ pub trait Doors {
     async fn usage(&mut self) -> Result<(u64, u64), String>;
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String>;
+    /// Runs a round of the mirror, and returns the ways to its target.
+    async fn mirror(&mut self) -> Result<&mut Self, String>;
 }
 
 #[derive(Default)]
@@ -231,6 +235,21 @@ async fn check_snapshots(
     Model { files: snapshots[restored].clone(), ..Model::default() }.check(doors, Place::Snapshots, &NAMES).await
 }
 
+/// Tries each cell in the target of a mirror. None may change it.
+async fn check_read_only(target: &mut impl Doors, model: &Model) -> Result<(), String> {
+    for (door, kind, _) in CELLS {
+        for [name, other] in [["a", "b"], ["b", "a"]] {
+            let operation = Operation { door, kind, name, other, bytes: vec![1], mode: 0o700, owner: (9, 9) };
+            // S3 deletes a key that does not exist without a change.
+            let is_change = kind != Kind::Delete || model.files.contains_key(name);
+            if target.perform(&operation).await.is_ok() && is_change {
+                return Err(format!("{door:?} {kind:?} {name} succeeds in the target"));
+            }
+        }
+    }
+    model.check(target, Place::Mirrored, &NAMES).await
+}
+
 /// Runs each cell `rounds` times in an empty place, in random order. `below` returns a random number below its argument.
 pub async fn run(
     doors: &mut impl Doors,
@@ -246,6 +265,10 @@ pub async fn run(
         if place == Place::Snapshots && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
             doors.take_snapshot(&snapshots.len().to_string()).await?;
             snapshots.push(model.files.clone());
+        }
+        if place == Place::Mirrored && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
+            let checked = model.check(doors.mirror().await?, place, &NAMES).await;
+            checked.map_err(|error| format!("in the target {error}, after {}", done.join(", ")))?;
         }
         let ([name, other], at) = ([["a", "b"], ["a", "b"], ["b", "a"]][below(3)], below(cells.len()));
         let (door, kind) = match cells[at] {
@@ -267,9 +290,10 @@ pub async fn run(
         };
         checked.map_err(|error| format!("{place:?}: {error}, after {}", done.join(", ")))?;
     }
-    if place != Place::Snapshots {
-        return Ok(());
-    }
-    let checked = check_snapshots(doors, &snapshots, below(snapshots.len())).await;
+    let checked = match place {
+        Place::Snapshots => check_snapshots(doors, &snapshots, below(snapshots.len())).await,
+        Place::Mirrored => check_read_only(doors.mirror().await?, &model).await,
+        _ => Ok(()),
+    };
     checked.map_err(|error| format!("{error}, after {}", done.join(", ")))
 }

@@ -2,8 +2,9 @@
 
 use super::health::NOT_SUSPECTED;
 use super::{Stage, Story, kib, mib, milliseconds, seconds, story};
-use crate::fault::FaultKind::{Crash, EmptyDisk, FailingReads, HungSync, Isolate, Pause, PowerCut, SlowDisk};
+use crate::fault::FaultKind::{Crash, EmptyDisk, FailingReads, HungSync, Isolate, Pause, PowerCut, SlowDisk, Unplug};
 use crate::stage::Nodes::{AllMetadata, AllStorage, Holder, Leader, Metadata, NonHolder, Storage};
+use dfs_core::settings::SettingKey::HostRepairDelayMs;
 use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<Story> {
@@ -22,6 +23,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Missing copies that no node can take are made once a node joins (45)."),
         story("lost-store", 3, 3, lost_store)
             .shows("The copies of a node that returns with an empty disk are restored at once."),
+        story("replaced-copy-returns", 1, 4, replaced_copy_returns)
+            .shows("A replaced copy counts again at once if its node returns, and all other copies are lost."),
         story("rotten-source", 3, 5, rotten_source)
             .shows("A damaged copy is neither counted nor copied by repair (48).")
             .large_chunks(),
@@ -403,4 +406,21 @@ async fn old_heartbeats(stage: &Stage<'_>) {
     stage.recover(AllMetadata).await;
     stage.expect_copies_at_most("a", 3).await;
     stage.read_back("a").await;
+}
+
+async fn replaced_copy_returns(stage: &Stage<'_>) {
+    stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
+    stage.upload("a", kib(10)).await;
+    stage.expect_copies("a", 3).await;
+    for fault in [PowerCut, Unplug] {
+        let away = stage.inject(fault, Holder("a", 0, 0)).await;
+        stage.expect_repaired("a", 3, away).await;
+        for other in (1..=4).map(Storage).filter(|other| *other != away) {
+            stage.inject(EmptyDisk, other).await;
+        }
+        stage.recover_all().await;
+        stage.wait(seconds(60)).await;
+        stage.read_back("a").await;
+        stage.expect_repaired("a", 3, None).await;
+    }
 }

@@ -6,6 +6,8 @@ mod model;
 use super::{Mounted, lacks_root};
 use crate::cluster::CommandResult;
 use crate::s3::S3;
+use dfs_client::{Client, FileName};
+use dfs_core::wire::metadata::MirrorChange;
 use futures_util::FutureExt;
 use model::{ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Door, Doors, Facts, Kind, METADATA, Operation, Place};
 use std::fs::{self, Permissions};
@@ -13,17 +15,41 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Stdio;
 
+const MIRROR_USER: &str = "doors-site";
 const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
 
 struct RealDoors<'a> {
     s3: &'a S3,
     mounted: Mounted,
     place: Place,
+    /// The doors to the target of its mirror, and the client file of its user at the source.
+    target: Option<(Box<RealDoors<'a>>, std::path::PathBuf)>,
 }
 
 impl RealDoors<'_> {
     fn new(s3: &S3, place: Place) -> RealDoors<'_> {
-        let name = place.directory();
+        let mut doors = RealDoors::named(s3, place, place.directory());
+        if place == Place::Mirrored {
+            let target = RealDoors::named(s3, place, format!("{}-target", place.directory()));
+            let (source, file) = (&doors.mounted.prefix, crate::rights::add_user(&s3.cluster, MIRROR_USER));
+            s3.cluster.run(&["grant", source, "--user", MIRROR_USER, "--allow", "list,read"]).succeeds();
+            doors.with_client(async |client| {
+                let [source, target] =
+                    [source, &target.mounted.prefix].map(|name| client.mirrors(FileName::new(name).ok()));
+                source.change(MirrorChange::Allow(MIRROR_USER.to_owned())).await.unwrap();
+                target.add(&source, &Default::default()).await.unwrap();
+            });
+            doors.target = Some((Box::new(target), file));
+        }
+        doors
+    }
+
+    fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async { work(&Client::connect(self.s3.cluster.path()).await.unwrap()).await })
+    }
+
+    fn named(s3: &S3, place: Place, name: String) -> RealDoors<'_> {
         let run = |line: String| s3.cluster.run(&Vec::from_iter(line.split(' '))).succeeds();
         let set = |setting: &str, body: &str| s3.put(&format!("/{name}?{setting}")).body(body).send().succeeds();
         run(format!("mkdir {name}"));
@@ -47,7 +73,7 @@ impl RealDoors<'_> {
         let mounted = Mounted::start(s3.cluster.clone(), name, &[]);
         fs::set_permissions(&mounted.root, Permissions::from_mode(DIRECTORY_MODE)).unwrap();
         chown(&mounted.root, Some(DIRECTORY_OWNER.0), Some(DIRECTORY_OWNER.1)).unwrap();
-        RealDoors { s3, mounted, place }
+        RealDoors { s3, mounted, place, target: None }
     }
 
     fn name(&self, name: &str) -> String {
@@ -146,6 +172,17 @@ impl Doors for RealDoors<'_> {
         Ok(())
     }
 
+    async fn mirror(&mut self) -> Result<&mut Self, String> {
+        let (target, file) = self.target.as_mut().ok_or("the place has no mirror")?;
+        let round = target.with_client(async |client| {
+            let (source, mirrors) =
+                (Client::connect(&*file).await?, client.mirrors(FileName::new(&target.mounted.prefix).ok()));
+            mirrors.run_round(&source, Default::default(), &Default::default()).await
+        });
+        round.map_err(|error| error.to_string())?;
+        Ok(target)
+    }
+
     async fn usage(&mut self) -> Result<(u64, u64), String> {
         let usage = self.s3.cluster.json(&["du", "-s", &self.mounted.prefix]);
         usage["size_bytes"]
@@ -165,14 +202,18 @@ fn all_doors_agree_with_one_model_in_each_kind_of_place() {
     for place in Place::ALL {
         let (mut doors, below) = (RealDoors::new(&s3, place), |count| usize::from(random.next().unwrap()) % count);
         model::run(&mut doors, place, 1, below).now_or_never().expect("real doors block").unwrap();
+        // Other tests need a healthy cluster, and no service runs this mirror.
+        if let Some((target, _)) = &doors.target {
+            s3.cluster.run(&["mirror", "remove", &target.mounted.prefix, "--yes"]).succeeds();
+        }
     }
 }
 
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
     let mut table =
-        "| door | operation | directory | with a quota | bucket | with snapshots | with versioning | with object lock |\n".to_owned();
-    table += "|---|---|---|---|---|---|---|---|\n";
+        "| door | operation | directory | with a quota | bucket | with snapshots | source of a mirror | with versioning | with object lock |\n".to_owned();
+    table += "|---|---|---|---|---|---|---|---|---|\n";
     for (door, kind, words) in CELLS {
         let cells = Place::ALL
             .map(|place| model::refusal(place, door, kind).map_or("yes".to_owned(), |why| format!("no: {why}")));

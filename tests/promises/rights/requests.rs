@@ -323,6 +323,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
         case(By::Id, OpenInSnapshot { start: past, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: past, after: None, limit: 9 }),
         case(By::Id, TraceInode { revision: past }),
+        case(By::Id, ReportMirror { root: it.directory, activity: Default::default(), claim: RunnerClaim::IfFree }),
         case(
             By::Id,
             it.once(SetMirroredFacts {

@@ -93,7 +93,8 @@ impl NamespaceServer {
             ListInSnapshot => self.read(client, move |access| access.list_in_snapshot(&request)),
             // Mirrors.
             Once<ChangeMirror> => raft.write_for(client, request),
-            ShowMirror => self.read(client, move |access| access.show_mirror(&request)),
+            ShowMirror => self.show_mirror(request, client),
+            ReportMirror => self.report_mirror(request, client),
             Once<TakeMirrorSnapshot> => async move {
                 self.check_space_for(request.key).await?;
                 raft.write_for(client, request).await

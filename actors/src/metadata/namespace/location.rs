@@ -23,8 +23,8 @@ impl NamespaceServer {
         client: &Caller,
         find: impl Fn(&Access<'_>) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> + Send + 'static,
     ) -> Result<OpenedEntry, Refusal> {
-        let (FoundEntry { entry, rights, is_sealed }, groups) = self.look_up(client, find).await?;
-        Ok(OpenedEntry { entry, rights, is_sealed, locations: self.with_tokens(groups, client)? })
+        let (FoundEntry { entry, rights, is_sealed, is_read_only }, groups) = self.look_up(client, find).await?;
+        Ok(OpenedEntry { entry, rights, is_sealed, is_read_only, locations: self.with_tokens(groups, client)? })
     }
 
     pub(super) fn with_tokens(&self, groups: Vec<GroupLocations>, client: &Caller) -> Result<GroupPage, Refusal> {

@@ -177,7 +177,9 @@ impl NamespaceServer {
         let (repair, spread) =
             self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &registered, status: &storage };
-        let problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?].concat();
+        let mut problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?].concat();
+        let mirrors = self.worst_mirrors().await?;
+        problems.extend(mirrors.iter().filter_map(|it| Some(Problem::MirrorFaulty(it.place.root, it.fault()?))));
         let (capacity_bytes, available_bytes, usable) =
             space(&known, registered.iter().zip(&storage), settings.replication);
         let summary = ClusterSummary {
@@ -226,6 +228,7 @@ impl NamespaceServer {
             disks: Default::default(),
             gateways: gateways.into(),
             excused_members,
+            mirrors: mirrors.into(),
         };
         let mut summary = summary.diagnosed();
         let named = summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();

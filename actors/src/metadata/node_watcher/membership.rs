@@ -280,6 +280,7 @@ impl WatcherArguments {
             settings,
             revocations: self.raft.revocations(),
             level: state.level,
+            lacks_chunks: self.repair.lacks_chunks().into(),
         })
     }
 

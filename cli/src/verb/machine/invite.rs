@@ -101,7 +101,7 @@ struct Terms {
     cluster: ClusterArgs,
 }
 
-fn validity(text: &str) -> Result<Duration, String> {
+pub fn validity(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(INVITATION_VALIDITY_MAX_MS);
     let time = parse_span(text).map_err(|error| error.to_string())?;
     if allowed.contains(&time) { Ok(time) } else { Err("it must be between a second and 30 days".to_owned()) }

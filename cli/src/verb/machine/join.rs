@@ -98,21 +98,7 @@ impl JoinArgs {
             return Err(Failure::new(FailureKind::Usage, "the invitation is among the directories")
                 .hint("put it before --data"));
         }
-        let mut text = self.invitation.clone();
-        if text == "-" {
-            text.clear();
-            let mut input = io::stdin().lock().take(INPUT_BYTES_MAX);
-            let read = if io::stdin().is_terminal() {
-                note("paste the invitation:");
-                input.read_line(&mut text)
-            } else {
-                input.read_to_string(&mut text)
-            };
-            read.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
-        }
-        text.parse().map_err(|error| {
-            Failure::new(FailureKind::Usage, error).hint("copy the whole line that `dfs-cli invite` has printed")
-        })
+        read_invitation(&self.invitation, "invite")
     }
 
     fn check_role(&self, role: &InvitedRole) -> Result<(), Failure> {
@@ -137,4 +123,22 @@ impl JoinArgs {
         Err(Failure::new(FailureKind::Usage, format_args!("this invitation is for {role}, which means {cause}"))
             .hint(fix))
     }
+}
+
+/// Parses the line that `command` has printed. For `-`, reads it from standard input.
+pub fn read_invitation(argument: &str, command: &str) -> Result<Invitation, Failure> {
+    let mut text = argument.to_owned();
+    if text == "-" {
+        text.clear();
+        let mut input = io::stdin().lock().take(INPUT_BYTES_MAX);
+        let read = if io::stdin().is_terminal() {
+            note("paste the invitation:");
+            input.read_line(&mut text)
+        } else {
+            input.read_to_string(&mut text)
+        };
+        read.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
+    }
+    let hint = format!("copy the whole line that `dfs-cli {command}` has printed");
+    text.parse().map_err(|error| Failure::new(FailureKind::Usage, error).hint(hint))
 }

@@ -14,7 +14,7 @@ Examples:
   systemctl enable --now dfs
   dfs-cli serve --dir /srv/dfs
 
-It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each disk, and for a metadata node and a gateway. A disk that fails, hangs or is not mounted stops only its own. All log to standard error.";
+It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each disk, and for a metadata node, a gateway and each mirror. A disk that fails, hangs or is not mounted stops only its own. All log to standard error.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -22,6 +22,9 @@ pub struct ServeArgs {
     /// End the service when the parent process with this id ends
     #[arg(long, value_name = "PID", hide = true)]
     end_with_parent: Option<i32>,
+    /// Run only the mirror of the directory with this id, as the service does
+    #[arg(long, value_name = "INODE", hide = true)]
+    mirror: Option<u64>,
     #[command(flatten)]
     machine: MachineArgs,
 }
@@ -31,6 +34,20 @@ impl ServeArgs {
         let directory = self.machine.open()?;
         let file = prepare(&directory)?;
         self.end_with_parent.map(dfs_machine::node::end_with).transpose()?;
+        if let Some(root) = self.mirror {
+            // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
+            let _ = rustix::thread::set_name(c"dfs-cli");
+            runtime::avoid_huge_pages();
+            return runtime::run(async |world| {
+                let repeats = logging::start(format!("mirror-{root}"), &LogFilter::default(), LogFormat::Text, None)?;
+                let _reporting = world.scope.spawn(repeats.report()).owned();
+                let mut interrupt = Interrupt::listen()?;
+                tokio::select! {
+                    ended = dfs_machine::mirror::run(&world, &directory, dfs_client::InodeId(root)) => ended,
+                    () = interrupt.received() => Ok(()),
+                }
+            });
+        }
         runtime::run(async |world| {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = world.scope.spawn(repeats.report()).owned();

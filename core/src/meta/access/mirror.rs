@@ -1,16 +1,46 @@
 //! Answers the queries of mirrors.
 
 use super::Access;
+use crate::id::InodeId;
 use crate::meta::cluster::query;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
+use crate::meta::inode::{bucket, fence, inodes, mark, quota};
 use crate::meta::snapshot::root;
 use crate::meta::state::{ROOTS, SNAPSHOTS};
-use crate::meta::table::MetadataError;
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object;
-use crate::model::{FileTarget, MirrorSource, Right};
+use crate::model::{FileTarget, MirrorRefusal, MirrorSource, Right};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{MirrorStatus, ShowMirror, TraceInode, TracedInode};
+use crate::wire::metadata::{MirrorStatus, RunnerClaim, ShowMirror, TraceInode, TracedInode};
+
+/// Returns the status of each directory with a role, without its activity.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn all_mirrors(view: &dyn StateReader) -> Result<Vec<MirrorStatus>, MetadataError> {
+    let (count, mut roots, mut all) = (*query::counters(view)?.mirrors, ROOTS.range(..).scan(), Vec::new());
+    while (all.len() as u64) < count
+        && let Some((root, record)) = roots.next(view)?
+    {
+        all.extend(record.mirror.map(|_| status(view, root)).transpose()?);
+    }
+    Ok(all)
+}
+
+fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, MetadataError> {
+    let (cluster, counters) = (query::cluster(view)?.ok_or(Refusal::Unavailable)?.0.id, query::counters(view)?);
+    let has_versions = counters.versioned_buckets > 0
+        && (root == InodeId::ROOT || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());
+    Ok(MirrorStatus {
+        place: MirrorSource { cluster, root },
+        mirror: ROOTS.get(view, root)?.and_then(|record| record.mirror),
+        directory: Some(quota::directory_name(view, root)?),
+        has_versions,
+        now: counters.time,
+        activity: None,
+    })
+}
 
 impl Access<'_> {
     /// Returns the role of a directory.
@@ -19,10 +49,34 @@ impl Access<'_> {
     /// The caller may not list the directory.
     pub fn show_mirror(&self, request: &ShowMirror) -> Result<MirrorStatus, MetadataError> {
         self.require(&request.directory, Right::List)?;
-        let root = root::directory(self.view, &request.directory)?;
-        let cluster = query::cluster(self.view)?.ok_or(Refusal::Unavailable)?.0.id;
-        let mirror = ROOTS.get(self.view, root)?.and_then(|record| record.mirror);
-        Ok(MirrorStatus { place: MirrorSource { cluster, root }, mirror })
+        status(self.view, root::directory(self.view, &request.directory)?)
+    }
+
+    /// Returns the status of a target to the process that reports on it.
+    ///
+    /// # Errors
+    /// The directory is no target, or the caller is neither its user nor an administrator.
+    pub fn accept_mirror_report(&self, root: InodeId, claim: RunnerClaim) -> Result<MirrorStatus, MetadataError> {
+        self.require(&FileTarget::Inode(root), Right::Write)?;
+        let status = status(self.view, root::directory(self.view, &FileTarget::Inode(root))?)?;
+        if !self.owns(&status.target().ok_or(MirrorRefusal::NotTarget)?.user) {
+            return Err(MirrorRefusal::OtherUser.into());
+        } else if claim == RunnerClaim::TakeOver {
+            self.require_admin()?;
+        }
+        Ok(status)
+    }
+
+    /// Returns true if a file or directory is in a read-only root, or would be.
+    pub(super) fn is_read_only(&self, target: &FileTarget) -> Result<bool, StateError> {
+        if *query::counters(self.view)?.mirrors == 0 {
+            return Ok(false);
+        }
+        let id = self.nearest_inode(target)?;
+        let Some(record) = inodes::get(self.view, id)?.filter(|record| record.links() > 0) else { return Ok(false) };
+        let directory =
+            if record.directory().is_some() { Some(id) } else { record.first_link().map(|it| it.directory) };
+        directory.map_or(Ok(false), |directory| fence::is_read_only(self.view, directory))
     }
 
     /// Returns where a snapshot has an inode, or `None` if it lacks it.

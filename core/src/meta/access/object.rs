@@ -1,6 +1,7 @@
 //! Answers the queries of a caller about objects, and decides who may change them. An object has the rights of its directory.
 
 use super::{Access, Permit, directory_of};
+use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::query;
 use crate::meta::commit::multipart;
@@ -50,16 +51,21 @@ impl Access<'_> {
         if query::counters(self.view)?.versioned_buckets == 0 {
             return Ok(false);
         }
-        let id = match target {
+        let id = self.nearest_inode(target)?;
+        let Some(record) = inodes::get(self.view, id)? else { return Ok(false) };
+        Ok(bucket::versioned_among(self.view, &mark::of_inode(self.view, id, &record)?)?.is_some())
+    }
+
+    /// Returns the inode with an id. For a path, returns the last directory on it that exists.
+    pub(super) fn nearest_inode(&self, target: &FileTarget) -> Result<InodeId, StateError> {
+        Ok(match target {
             FileTarget::Path(path) => match path::directory_at(self.view, path.start, &path.name.prefix())? {
                 Some(directory) => directory,
                 None => path::last_directory(self.view, path)?,
             },
             FileTarget::Inode(id) => *id,
             FileTarget::Revision(revision) => revision.inode,
-        };
-        let Some(record) = inodes::get(self.view, id)? else { return Ok(false) };
-        Ok(bucket::versioned_among(self.view, &mark::of_inode(self.view, id, &record)?)?.is_some())
+        })
     }
 
     /// Returns a version of an object, and the locations of its chunks if they are a single group and are asked for.

@@ -193,7 +193,7 @@ impl Access<'_> {
             directory.changed = directory.changed.max(record.changed);
         }
         Permit::by_name(rights).conceal(&mut entry);
-        Ok(FoundEntry { entry: Some(entry), rights, is_sealed: false })
+        Ok(FoundEntry { entry: Some(entry), rights, ..NOT_FOUND })
     }
 
     /// Like [`Access::list_level`].

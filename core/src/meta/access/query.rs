@@ -1,6 +1,7 @@
 //! Answers the queries of a caller about single files, and about the cluster.
 
 use super::{Access, Permit};
+use crate::format::Added;
 use crate::format::FormatLevel;
 use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::CHUNKS_PER_GROUP;
@@ -25,7 +26,8 @@ use crate::wire::metadata::{
 use std::collections::BTreeMap;
 
 /// The reply about what does not exist, or about an id that the caller may not see.
-pub(super) const NOT_FOUND: FoundEntry = FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false };
+pub(super) const NOT_FOUND: FoundEntry =
+    FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false, is_read_only: Added(false) };
 
 impl Access<'_> {
     /// Returns the file or directory that a request names, if there is one, and the rights of the caller there.
@@ -44,7 +46,11 @@ impl Access<'_> {
         // An inode that has expired is like one that never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
-        Ok(FoundEntry { entry, rights, is_sealed: !rights.is_empty() && self.is_sealed(target)? })
+        let is_sealed = !rights.is_empty() && self.is_sealed(target)?;
+        // A mount stores its writes later, so it must know now that they would be refused.
+        let is_read_only = rights.has(Right::Write) && self.is_read_only(target)?;
+        let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
+        Ok(FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() })
     }
 
     /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.

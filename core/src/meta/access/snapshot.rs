@@ -60,6 +60,7 @@ impl Access<'_> {
                 directory,
                 schedule: record.schedule,
                 kept_bytes,
+                has_mirror: may_list && record.mirror.is_some(),
             }));
             last = Some(inode);
         }

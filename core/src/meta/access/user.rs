@@ -68,6 +68,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedU
         quota: before.quota.changed(quota),
         lock_days: lock_days.unwrap_or(before.lock_days),
         is_disabled: is_disabled.unwrap_or(before.is_disabled),
+        is_mirror: before.is_mirror,
     };
     check_settings(&after)?;
     home.into_iter().try_for_each(|home| path::check_start(&tx.state, home))?;

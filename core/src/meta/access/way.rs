@@ -88,7 +88,7 @@ impl Access<'_> {
 
     fn ways_of(&self, counts: impl Fn(&Principal) -> bool) -> Result<Ways, StateError> {
         let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
-        let groups = groups.map(|group| Principal::Group(group.to_owned()));
+        let groups = groups.map(|group| Principal::Group(group.to_owned())).filter(|_| !self.requester.is_mirror);
         let (mut ways, mut all_reads, mut read_for) = (Ways::default(), 0, BTreeMap::<String, (usize, usize)>::new());
         for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups).filter(counts) {
             let mut granted = grants::by_author(&principal, None);

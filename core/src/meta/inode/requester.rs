@@ -9,7 +9,7 @@ use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord};
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
-use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights};
+use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights, UserSettings};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -28,6 +28,8 @@ pub struct Requester {
     pub is_privileged: bool,
     /// True if an administrator has disabled its user.
     pub is_disabled: bool,
+    /// True for the user of a mirror, which has only its own grants.
+    pub is_mirror: bool,
 }
 
 impl Requester {
@@ -35,7 +37,8 @@ impl Requester {
     pub fn read(view: &dyn StateReader, user: &str, is_privileged: bool) -> Result<Requester, StateError> {
         let record = if is_privileged { None } else { USERS.get(view, user.to_owned())? };
         let UserRecord { groups, settings, .. } = record.unwrap_or_default();
-        Ok(Requester { user: user.to_owned(), groups, is_privileged, is_disabled: settings.is_disabled })
+        let UserSettings { is_disabled, is_mirror, .. } = *settings;
+        Ok(Requester { user: user.to_owned(), groups, is_privileged, is_disabled, is_mirror })
     }
 
     /// Returns the caller of a log entry.
@@ -53,6 +56,7 @@ impl Requester {
     pub fn is(&self, principal: &Principal) -> bool {
         match principal {
             Principal::User(user) => *user == self.user,
+            Principal::Group(_) if self.is_mirror => false,
             Principal::Group(group) => (group == EVERYONE && self.user != NOBODY) || self.groups.contains(group),
         }
     }

@@ -4,7 +4,7 @@
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, deletion, role, root};
-use crate::id::InodeId;
+use crate::id::{CommitNumber, InodeId};
 use crate::limit::MIRROR_SNAPSHOTS_MAX;
 use crate::meta::inode::{facts, fence, inodes, quota};
 use crate::meta::record::InodeBody;
@@ -13,7 +13,8 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::path;
 use crate::model::{
     AdvanceMirror, Digests, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorCheckpoint, MirrorGoal, MirrorRefusal,
-    MirrorRole, MirrorRound, RoundStep, SetMirroredFacts, SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+    MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts, SnapshotAuthor, SnapshotInfo,
+    TakeMirrorSnapshot, TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -52,26 +53,39 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         _ if is_user && tx.request.user != target.user => return Err(MirrorRefusal::OtherUser.into()),
         _ if is_user && is_unconfirmed => return Err(MirrorRefusal::Unconfirmed.into()),
         _ if is_user && target.is_paused => return Err(MirrorRefusal::Paused.into()),
-        None => return Err(Refusal::Malformed.into()),
-        Some(_) => {}
+        None if !matches!(request.step, RoundStep::Verified(_)) => return Err(Refusal::Malformed.into()),
+        _ => {}
     }
-    let new = |goal, began| MirrorRound { goal, began, session, overdrawn: BTreeSet::new() };
+    let (base, time, first_commit) = (target.base(), tx.counters.time, tx.counters.next_commit);
+    let new = |goal| MirrorRound { goal, began: time, session, first_commit, overdrawn: BTreeSet::new() };
+    let is_restoring = target.is_restoring();
     target.round = match (request.step, target.round.take(), target.checkpoint) {
-        (RoundStep::Begin { from, .. }, _, checkpoint) if from != checkpoint.map(|it| it.goal.id) => {
+        (RoundStep::Begin { from, .. }, ..) if from != base.map(|it| it.goal.id) => {
             return Err(MirrorRefusal::Superseded.into());
         }
-        (RoundStep::Begin { goal, .. }, None, _) => Some(new(goal, tx.counters.time)),
-        (RoundStep::Begin { goal, .. }, Some(round), _) if round.goal.id == goal.id => {
+        (RoundStep::Begin { goal, .. }, None, _) => Some(new(goal)),
+        (RoundStep::Begin { goal, .. }, Some(round), _) if round.goal.id == goal.id && !is_restoring => {
             Some(MirrorRound { session, ..round })
+        }
+        (RoundStep::Begin { goal, .. }, Some(round), _) if base.is_none() && !is_restoring => {
+            Some(MirrorRound { overdrawn: round.overdrawn, ..new(goal) })
         }
         (RoundStep::Begin { .. }, Some(_), _) => return Err(MirrorRefusal::RoundOpen.into()),
         (RoundStep::Restore, _, None) => return Err(MirrorRefusal::NoCheckpoint.into()),
         (RoundStep::Restore, open, Some(checkpoint)) => {
             let overdrawn = open.map(|open| open.overdrawn).unwrap_or_default();
-            Some(MirrorRound { overdrawn, ..new(checkpoint.goal, checkpoint.began) })
+            Some(MirrorRound { session, overdrawn, ..role::restoring(tx, checkpoint) })
+        }
+        (RoundStep::Verified(differences), open, _) => {
+            target.verified = Some(MirrorVerdict { time, differences });
+            open
         }
         (RoundStep::Complete, Some(round), _) if round.session == session => {
-            target.checkpoint = Some(complete(tx, root, &target, &round)?);
+            // A restore changes nothing that a resync or a verification has found.
+            let is_common = base.is_some() || !is_restoring;
+            target.verified.take_if(|_| base.is_none() && is_common);
+            let number = complete(tx, root, &target, &round)?;
+            target.checkpoint = Some(MirrorCheckpoint { goal: round.goal, began: round.began, number, is_common });
             None
         }
         (RoundStep::Complete, ..) => return Err(MirrorRefusal::Superseded.into()),
@@ -81,13 +95,13 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
     schedule::run(tx, &RunSchedule { root })
 }
 
-/// Replaces the snapshot [`LATEST_SNAPSHOT`]. The old one stays under another name if it is held.
+/// Replaces the snapshot [`LATEST_SNAPSHOT`], and returns its number. The old one stays under another name if it is held.
 fn complete(
     tx: &mut Transaction<'_>,
     root: InodeId,
     target: &TargetRole,
-    MirrorRound { goal, began, overdrawn, .. }: &MirrorRound,
-) -> Result<MirrorCheckpoint, MetadataError> {
+    MirrorRound { goal, overdrawn, .. }: &MirrorRound,
+) -> Result<CommitNumber, MetadataError> {
     if ENTRIES.contains(&tx.state, path::entry_key(root, goal.work_directory().as_bytes(), true))? {
         return Err(MirrorRefusal::RoundOpen.into());
     }
@@ -107,7 +121,7 @@ fn complete(
     let taken = catalog::take(tx, (root, &mut record), LATEST_SNAPSHOT.to_owned(), author)?;
     let number = taken.number;
     tx.put(SNAPSHOTS, number, &SnapshotInfo { id: goal.id, time: goal.time, ..taken });
-    Ok(MirrorCheckpoint { goal: *goal, began: *began, number })
+    Ok(number)
 }
 
 /// Gives an inode the facts that it has at the source. Nothing is inherited, and no access list changes the mode.

@@ -83,7 +83,9 @@ pub fn due_schedules(view: &dyn StateReader, now: ClusterTime, wall: WallTime) -
 pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     let (now, mut roots, mut late) = (query::time(view)?, ROOTS.range(..).scan(), 0);
     while let Some((_, record)) = roots.next(view)? {
-        let shortest = record.schedule.tiers().next();
+        // A target gets no snapshot during a round. Its lag is a problem of its own.
+        let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
+        let shortest = record.schedule.tiers().next().filter(|_| is_complete);
         late += u64::from(shortest.is_some_and(|(tier, _)| now.since(record.since) > tier.length() + LATE_AFTER));
     }
     Ok(late)

@@ -118,7 +118,10 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
     }
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
         let found = machine.ask("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
-        assert_eq!(found, Ok(FoundEntry { is_sealed: false, entry: None, rights: Rights::NONE }));
+        assert_eq!(
+            found,
+            Ok(FoundEntry { is_sealed: false, is_read_only: false.into(), entry: None, rights: Rights::NONE })
+        );
         let set = SetAttributes { target: FileTarget::Inode(id), change: AttributeChange::default(), extended: None };
         assert_eq!(machine.by("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
         let delete = DeleteFile { path: FilePath::in_directory(id, name("pay")), expected: None };

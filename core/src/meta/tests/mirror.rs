@@ -26,7 +26,8 @@ fn refused<T>(refusal: MirrorRefusal) -> Result<T, Refusal> {
 
 fn add(common: Option<SnapshotId>, keep: Option<&str>) -> MirrorChange {
     let source = MirrorSource { cluster: ClusterId(2), root: InodeId(7) };
-    MirrorChange::Add(NewTarget { source, user: SITE.to_owned(), common, keep: keep.map(str::to_owned) })
+    let (user, keep) = (SITE.to_owned(), keep.map(str::to_owned));
+    MirrorChange::Add(NewTarget { source, user, pace: MirrorPace::default(), needs_schedule: false, common, keep })
 }
 
 impl Machine {
@@ -56,7 +57,7 @@ impl Machine {
     }
 
     fn begin(&mut self, goal: MirrorGoal) -> Result<SessionId, Refusal> {
-        let (session, from) = (self.open_session(), self.target().checkpoint.map(|it| it.goal.id));
+        let (session, from) = (self.open_session(), self.target().base().map(|it| it.goal.id));
         self.step(session, RoundStep::Begin { from, goal }).map(|()| session)
     }
 
@@ -316,7 +317,10 @@ fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
 fn a_failback_keeps_what_only_this_site_has() {
     let mut machine = with_source();
     let common = Some(machine.take_for_mirror().unwrap().id);
-    assert_eq!(machine.change_role(add(None, Some("lost"))), refused(NotEmpty));
+    assert_eq!(machine.change_role(add(None, None)), refused(NotEmpty));
+    let mut unrelated = machine.clone();
+    unrelated.change_role(add(None, Some("lost"))).unwrap();
+    assert_eq!(unrelated.snapshot_names("r"), ["lost"]);
     machine.send(merge_of(&machine.stat("r/d/a").unwrap(), 0..30)).unwrap();
     machine.grant("r/d", user("alice"), "all").unwrap();
     let mut unchanged = machine.clone();
@@ -377,4 +381,80 @@ fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
     machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
     machine.once(ChangeMirror { directory: FileTarget::Inode(InodeId::ROOT), change: add(None, None) }).unwrap();
     assert_eq!(machine.create_empty("a"), refused(ReadOnly));
+}
+
+#[test]
+fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
+    let mut machine = with_target();
+    let old = machine.begin(goal(2)).unwrap();
+    machine.step(old, RoundStep::Verified(3)).unwrap();
+    machine.change_role(MirrorChange::Resync(machine.target().source)).unwrap();
+    assert_eq!(
+        (machine.step(old, RoundStep::Complete), machine.begin(goal(2))),
+        (refused(Superseded), refused(RoundOpen))
+    );
+    machine.step(old, RoundStep::Restore).unwrap();
+    machine.step(old, RoundStep::Complete).unwrap();
+    assert!(machine.target().base().is_none() && machine.target().verified.is_some());
+    let session = machine.begin(goal(2)).unwrap();
+    machine.in_session(session, |machine| machine.create_empty("r/new")).unwrap();
+    machine.begin(goal(3)).unwrap();
+    assert!(machine.stat("r/new").unwrap().commit < machine.target().round.unwrap().first_commit);
+    machine.run_round(goal(3), |_| ()).unwrap();
+    assert!(machine.target().base().is_some() && machine.target().verified.is_none());
+    assert_eq!(machine.snapshot_names("r").len(), 2);
+}
+
+#[test]
+fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
+    let mut machine = Machine::checked();
+    let (user_name, settings) =
+        (AddUser { name: SITE.to_owned(), home: None }, UserSettings { is_mirror: true, ..Default::default() });
+    machine.once(SetUpUser { user: user_name, settings }).unwrap();
+    machine.make_directory(1, "r").unwrap();
+    machine.grant("/", Principal::Group(EVERYONE.to_owned()), "all").unwrap();
+    assert!(matches!(machine.by(SITE, |machine| machine.create_empty("a")), Err(Refusal::AccessDenied { .. })));
+    machine.grant("r", user(SITE), "list,read,write").unwrap();
+    machine.change_role(add(None, None)).unwrap();
+    machine.run_round(goal(1), |_| ()).unwrap();
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    assert!(matches!(machine.by(SITE, |machine| machine.create_empty("r/a")), Err(Refusal::UserDisabled { .. })));
+}
+
+#[test]
+fn a_lookup_says_that_a_name_is_read_only() {
+    let mut machine = with_target();
+    let is_read_only = |machine: &Machine, target: FileTarget| {
+        let found = machine.access().find_entry(&target).unwrap();
+        assert_ne!(found.rights.has(Right::Write), *found.is_read_only);
+        *found.is_read_only
+    };
+    let targets =
+        [by_name("r"), by_name("r/d/a"), by_name("r/new/x"), FileTarget::Inode(machine.inode("r/d/a")), by_name("out")];
+    assert_eq!(targets.clone().map(|target| is_read_only(&machine, target)), [true, true, true, true, false]);
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    assert_eq!(targets.map(|target| is_read_only(&machine, target)), [false; 5]);
+}
+
+#[test]
+fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
+    use crate::health::MirrorFault::{Fails, Late};
+    let fault = |machine: &Machine, activity| {
+        MirrorStatus { activity, ..all_mirrors(&machine.state).unwrap().remove(0) }.fault()
+    };
+    let (mut empty, mut filled) = (with_root("list,read,write"), with_target());
+    empty.change_role(add(None, None)).unwrap();
+    let working = MirrorActivity { work: Some(MirrorWork::default()), ..Default::default() };
+    let mut failing = MirrorActivity {
+        failure: Some(MirrorFailure { message: "é\n".repeat(900), advice: String::new() }),
+        ..working.clone()
+    };
+    failing.clean();
+    assert!(failing.failure.as_ref().is_some_and(|it| it.message.len() <= 512 && !it.message.contains('\n')));
+    assert_eq!([fault(&empty, None), fault(&filled, None), fault(&filled, Some(failing))], [None, None, Some(Fails)]);
+    for machine in [&mut empty, &mut filled] {
+        machine.wait(HOUR_MS);
+    }
+    let faults = [fault(&empty, None), fault(&empty, Some(working.clone())), fault(&filled, Some(working))];
+    assert_eq!(faults, [Some(Late), None, Some(Late)]);
 }

@@ -84,7 +84,8 @@ pub struct Grant {
 impl UserInfo {
     /// Returns the user and all its groups. It has the rights of each.
     pub fn principals(&self) -> impl Iterator<Item = Principal> {
-        let groups = self.groups.iter().map(String::as_str).chain([super::EVERYONE]);
+        let groups =
+            self.groups.iter().map(String::as_str).chain([super::EVERYONE]).filter(|_| !self.settings.is_mirror);
         [Principal::User(self.name.clone())].into_iter().chain(groups.map(|group| Principal::Group(group.to_owned())))
     }
 }

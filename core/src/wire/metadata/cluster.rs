@@ -389,6 +389,8 @@ pub struct ClusterSummary {
     pub excused_members: Added<2, Vec<NodeId>>,
     /// Total size of what nothing but snapshots keeps, in bytes and without replication.
     pub snapshot_bytes: Added<2, u64>,
+    /// The directories with a role in a mirror, the worst first. At most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
+    pub mirrors: Added<2, Vec<super::MirrorStatus>>,
 }
 
 impl ClusterSummary {

@@ -153,6 +153,8 @@ pub struct OpenedEntry {
     pub rights: Rights,
     /// As in [`FoundEntry`](super::FoundEntry).
     pub is_sealed: bool,
+    /// As in [`FoundEntry`](super::FoundEntry).
+    pub is_read_only: crate::format::Added<2, bool>,
     /// The locations of all chunks of a file. Empty if it has extents or more than one group, or if the caller may not read it.
     pub locations: GroupPage,
 }

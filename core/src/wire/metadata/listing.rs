@@ -49,6 +49,8 @@ pub struct FoundEntry {
     pub rights: Rights,
     /// True if it is in a bucket with versioning, or would be. Files there are stored once, and never edited, linked or moved.
     pub is_sealed: bool,
+    /// True if it is in a read-only root of a mirror, or would be. `rights` then lacks `write`.
+    pub is_read_only: crate::format::Added<2, bool>,
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].

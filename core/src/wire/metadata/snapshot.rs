@@ -33,6 +33,8 @@ pub struct RootInfo {
     pub schedule: SnapshotSchedule,
     /// The size of the blobs that nothing but snapshots keeps, in bytes and before redundancy.
     pub kept_bytes: u64,
+    /// True if it has a role in a mirror.
+    pub has_mirror: bool,
 }
 
 /// Lists the next snapshots of a directory, the oldest first. The reply is empty if there are no more.

@@ -50,7 +50,7 @@ impl SettingArgs {
 
     pub fn of_new_user(&self) -> UserSettings {
         let (quota, lock_days) = (Quota::default().changed(self.quota_change()), self.object_lock.unwrap_or(0));
-        UserSettings { owner: self.owner(), quota, lock_days, is_disabled: false }
+        UserSettings { owner: self.owner(), quota, lock_days, ..UserSettings::default() }
     }
 
     pub async fn set(

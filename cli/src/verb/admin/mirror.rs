@@ -1,0 +1,258 @@
+//! `mirror`: keeps a copy of a directory in another cluster, and switches between the sites.
+
+mod target;
+
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::remote_path::remote_path;
+use crate::command::runtime::run_with_client;
+use crate::verb::access::principal_name;
+use crate::verb::machine::invite::validity;
+use crate::view::output::{note, print, print_lines};
+use crate::view::table::labelled;
+use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::report::moment::span;
+use dfs_client::report::{MirrorReport, mirror_details};
+use dfs_client::{Client, ClientError, MirrorError, Mirrors, World};
+use dfs_core::wire::metadata::{InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal};
+use std::time::Duration;
+use target::{AddArgs, PaceArgs, PromoteArgs, ResyncArgs, VerifyArgs};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli mirror allow projects site-b             at the source; prints an invitation
+  dfs-cli mirror add projects --from INVITATION    on a machine of the target, which pulls
+  dfs-cli mirror status
+  dfs-cli mirror demote projects                   a planned switch: at the source, and then
+  dfs-cli mirror promote projects                  at the target; --force if the source is gone
+
+The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. docs/MIRROR.md has the runbooks.";
+
+const CONFIRM_HELP: &str = "\
+Example:
+  dfs-cli mirror confirm projects
+
+A backup of the metadata has the roles of its time. Confirm only if the sites have not switched since. Otherwise use `dfs-cli mirror promote --force` at the site that is written to, and `dfs-cli mirror add` at the other.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct MirrorArgs {
+    #[command(subcommand)]
+    verb: MirrorVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum MirrorVerb {
+    /// Let another site copy a directory, and print its invitation
+    #[command(after_help = EXAMPLES)]
+    Allow(AllowArgs),
+    /// Make a directory the copy of one at another site
+    Add(AddArgs),
+    /// Show the lag, the progress and the last error
+    #[command(after_help = EXAMPLES)]
+    Status(StatusArgs),
+    /// Change how often and how fast a target copies
+    #[command(after_help = "Example:\n  dfs-cli mirror set projects --every 5m --limit 20MiB")]
+    Set(SetArgs),
+    /// Stop copying until `resume`
+    #[command(after_help = "Example:\n  dfs-cli mirror pause projects")]
+    Pause(DirectoryArgs),
+    /// End a pause
+    #[command(after_help = "Example:\n  dfs-cli mirror resume projects")]
+    Resume(DirectoryArgs),
+    /// Compare the last snapshot of a target with its source
+    Verify(VerifyArgs),
+    /// Compare both trees and copy what differs, if they have no snapshot in common
+    Resync(ResyncArgs),
+    /// Make a source read-only, for a planned switch
+    #[command(after_help = EXAMPLES)]
+    Demote(ConfirmedArgs),
+    /// Make a target writable
+    Promote(PromoteArgs),
+    /// Confirm the role of a directory after a recovery of the metadata
+    #[command(after_help = CONFIRM_HELP)]
+    Confirm(DirectoryArgs),
+    /// End a mirror at this site; its files stay
+    #[command(
+        after_help = "Example:\n  dfs-cli mirror remove projects\n\nRun it at both sites. A target becomes writable."
+    )]
+    Remove(ConfirmedArgs),
+}
+
+#[derive(Args, Debug)]
+struct DirectoryArgs {
+    /// Directory in the cluster
+    #[arg(value_parser = remote_path())]
+    directory: RemotePath,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct AllowArgs {
+    #[command(flatten)]
+    place: DirectoryArgs,
+    /// Name of the other site; it becomes a user who can only read this directory
+    #[arg(value_parser = principal_name)]
+    site: String,
+    /// How many machines of that site can use the invitation
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+    /// How long it is valid, at most 30 days
+    #[arg(long = "for", value_name = "TIME", default_value = "1d", value_parser = validity)]
+    time: Duration,
+}
+
+#[derive(Args, Debug)]
+struct StatusArgs {
+    /// Only this directory
+    #[arg(value_parser = remote_path())]
+    directory: Option<RemotePath>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("choices").required(true).multiple(true).args(["every", "limit"]))]
+struct SetArgs {
+    #[command(flatten)]
+    place: DirectoryArgs,
+    #[command(flatten)]
+    pace: PaceArgs,
+}
+
+#[derive(Args, Debug)]
+struct ConfirmedArgs {
+    #[command(flatten)]
+    place: DirectoryArgs,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl MirrorArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let change = |place: &DirectoryArgs, change: MirrorChange| {
+            place.run(async |_, _, mirrors| {
+                mirrors.change(change.clone()).await?;
+                note(format_args!("{change} of {}", place.directory));
+                Ok(())
+            })
+        };
+        match self.verb {
+            MirrorVerb::Allow(it) => it.place.run(async |_, client, mirrors| it.allow(client, mirrors).await),
+            MirrorVerb::Add(it) => it.run(),
+            MirrorVerb::Status(it) => it.run(),
+            MirrorVerb::Set(it) => it.place.run(async |_, _, mirrors| it.pace.apply(mirrors).await),
+            MirrorVerb::Pause(it) => change(&it, MirrorChange::Pause),
+            MirrorVerb::Resume(it) => change(&it, MirrorChange::Resume),
+            MirrorVerb::Confirm(it) => change(&it, MirrorChange::Confirm),
+            MirrorVerb::Verify(it) => it.run(),
+            MirrorVerb::Resync(it) => it.run(),
+            MirrorVerb::Demote(it) => {
+                it.place.run(async |world, client, mirrors| it.demote(world, client, mirrors).await)
+            }
+            MirrorVerb::Promote(it) => it.run(),
+            MirrorVerb::Remove(it) => it.place.run(async |world, _, mirrors| it.remove(world, mirrors).await),
+        }
+    }
+}
+
+impl DirectoryArgs {
+    fn run<T>(&self, command: impl AsyncFnOnce(&World, &Client, &Mirrors) -> Result<T, Failure>) -> Result<T, Failure> {
+        run_with_client(
+            |world| self.cluster.of([&self.directory])?.client(world),
+            async |world, client| command(world, client, &client.mirrors(self.directory.name.clone())).await,
+        )
+    }
+}
+
+impl AllowArgs {
+    async fn allow(&self, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
+        if !client.joining().credentials().is_renewable() {
+            return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
+        }
+        mirrors.allow(&self.site).await?;
+        let invitation = client.joining().invite(InvitedRole::User(self.site.clone()), self.uses, self.time).await?;
+        print(invitation.reveal() + "\n")?;
+        let (site, directory, time) = (&self.site, &self.place.directory, span(self.time));
+        note(format_args!("{site} can read {directory}, and nothing else; hand the invitation over in private"));
+        note(format_args!("within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"));
+        Ok(())
+    }
+}
+
+impl StatusArgs {
+    fn run(&self) -> Result<(), Failure> {
+        let ask = async |_: &World, client: &Client| match &self.directory {
+            Some(path) => Ok(vec![client.mirrors(path.name.clone()).show().await?]),
+            None => Ok(client.tree().mirrors().await?),
+        };
+        let mut all = run_with_client(|world| self.cluster.of(&self.directory)?.client(world), ask)?;
+        all.retain(|status| status.mirror.is_some());
+        match (&self.directory, &all[..]) {
+            (Some(path), []) => Err(no_role(path)),
+            _ if self.json => print_lines(all.iter().map(MirrorReport::from)),
+            (None, []) => {
+                note("there is no mirror; see `dfs-cli mirror --help`");
+                Ok(())
+            }
+            _ => print(Vec::from_iter(all.iter().map(|status| labelled(mirror_details(status)))).join("\n")),
+        }
+    }
+}
+
+fn no_role(directory: &RemotePath) -> Failure {
+    Failure::new(FailureKind::NotFound, format_args!("{directory} has no role in a mirror"))
+        .hint("see `dfs-cli mirror status`")
+}
+
+impl ConfirmedArgs {
+    async fn confirm(&self, world: &World, question: &str) -> Result<(), Failure> {
+        check_can_confirm(self.yes)?;
+        let is_confirmed = self.yes || confirmed(world, format!("{question}? [y/N] ")).await?;
+        if is_confirmed { Ok(()) } else { Err(Failure::new(FailureKind::Other, "nothing was changed")) }
+    }
+
+    async fn demote(&self, world: &World, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
+        let (directory, status) = (&self.place.directory, mirrors.show().await?);
+        if status.mirror.is_none() || status.target().is_some() {
+            return Err(MirrorError::from(MirrorRefusal::NotSource).into());
+        }
+        let mut is_used = false;
+        for session in client.sessions().list().await? {
+            let claims = client.sessions().claims(session.id).await?;
+            if let Some(claim) = claims.iter().find(|claim| claim.name.as_bytes().starts_with(&directory.prefix())) {
+                let label = session.label.escape_debug();
+                note(format_args!("the mount {label} of {} locks or holds {}", session.user, claim.name));
+                is_used = true;
+            }
+        }
+        if is_used {
+            self.confirm(world, "its programs will get EROFS, also for writes that they have not synced; demote")
+                .await?;
+        }
+        mirrors.change(MirrorChange::Demote).await?;
+        note(format_args!("{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"));
+        Ok(())
+    }
+
+    async fn remove(&self, world: &World, mirrors: &Mirrors) -> Result<(), Failure> {
+        let (directory, status) = (&self.place.directory, mirrors.show().await?);
+        status.mirror.as_ref().ok_or_else(|| no_role(directory))?;
+        let effect = match status.target() {
+            Some(target) if target.checkpoint.is_none() => "leave an incomplete copy",
+            Some(_) => "make the copy writable",
+            None => "delete the snapshots that the other sites need to go on",
+        };
+        self.confirm(world, &format!("end the mirror of {directory}, and {effect}")).await?;
+        mirrors.remove().await?;
+        note(format_args!("{directory} is an ordinary directory; run the same command at the other site"));
+        Ok(())
+    }
+}

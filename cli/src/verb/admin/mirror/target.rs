@@ -1,0 +1,275 @@
+//! The commands of `mirror` that need the key for the source, and therefore run on a machine of the target.
+
+use super::DirectoryArgs;
+use crate::command::machine_options::MachineArgs;
+use crate::command::name_argument::directory_name;
+use crate::command::runtime::run_with_client;
+use crate::verb::machine::join::read_invitation;
+use crate::view::output::{note, print, show};
+use crate::view::table::count;
+use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::rate_limit::RateLimit;
+use dfs_client::report::moment::{parse_span, utc};
+use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
+use dfs_client::{Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress, TargetOptions};
+use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
+use dfs_machine::mirror::MachineMirror;
+use std::time::Duration;
+
+const ADD_HELP: &str = "\
+Examples:
+  dfs-cli mirror add projects --from INVITATION
+  dfs-cli mirror add projects --from - --every 5m --limit 50MiB < invitation
+  dfs-cli mirror add projects --from INVITATION --keep before-failback
+
+Run it as root on a machine of the cluster that gets the copy. Its service runs the mirror. Run it on a second machine too, so that either can; the same command also replaces a revoked key.";
+
+const VERIFY_HELP: &str = "\
+Examples:
+  dfs-cli mirror verify projects
+  dfs-cli mirror verify projects --all
+
+It compares all names and attributes, and a sample of the bytes. The service does that once a week. Rounds wait meanwhile. The exit code is 7 if something differs.";
+
+const RESYNC_HELP: &str = "\
+Examples:
+  dfs-cli mirror resync projects
+  dfs-cli mirror resync projects --from INVITATION      if the source was made again
+
+The copy becomes what the source is now, even if that is empty or older. Its last snapshot is held first.";
+
+const PROMOTE_HELP: &str = "\
+Examples:
+  dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source; nothing is lost
+  dfs-cli mirror promote projects --force    if the source is gone; its latest changes are missing
+
+With --force, a demoted source also becomes writable again. Never write at both sites: only one side of such changes can become the tree.";
+
+/// What a mirror does not copy.
+const LEFT_OUT: &str =
+    "users, keys, grants, quotas, redundancy, trash, locks, bucket settings, older versions and retention";
+
+#[derive(Args, Debug)]
+struct PlaceArgs {
+    #[command(flatten)]
+    place: DirectoryArgs,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct PaceArgs {
+    /// Begin a round this often [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    every: Option<Duration>,
+    /// Read at most this much per second from the source, such as 50MiB; 0 is no limit
+    #[arg(long, value_name = "RATE")]
+    limit: Option<RateLimit>,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = ADD_HELP)]
+pub struct AddArgs {
+    #[command(flatten)]
+    target: PlaceArgs,
+    /// The line that `dfs-cli mirror allow` has printed, or - to read it from standard input
+    #[arg(long, value_name = "INVITATION")]
+    from: String,
+    /// The directory at the source, if the invitation allows several
+    #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
+    source: Option<FileName>,
+    #[command(flatten)]
+    pace: PaceArgs,
+    /// If the directory has changes that the source lacks, save them as a held snapshot with this name
+    #[arg(long, value_name = "NAME")]
+    keep: Option<String>,
+    /// Accept a bucket with versioning, and copy only its current objects
+    #[arg(long)]
+    current_only: bool,
+    /// Do not keep 24 hourly and 7 daily snapshots of the copy
+    #[arg(long)]
+    no_schedule: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = VERIFY_HELP)]
+pub struct VerifyArgs {
+    #[command(flatten)]
+    target: PlaceArgs,
+    /// Read all bytes at both sites
+    #[arg(long)]
+    all: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = RESYNC_HELP)]
+pub struct ResyncArgs {
+    #[command(flatten)]
+    target: PlaceArgs,
+    /// Follow the source of this invitation from now on; - reads it from standard input
+    #[arg(long, value_name = "INVITATION")]
+    from: Option<String>,
+    /// The directory at that source, if the invitation allows several
+    #[arg(long, value_name = "DIRECTORY", value_parser = directory_name(), requires = "from")]
+    source: Option<FileName>,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = PROMOTE_HELP)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    target: PlaceArgs,
+    /// Do not ask the source: go on from the last complete snapshot
+    #[arg(long)]
+    force: bool,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let time = parse_span(text).map_err(|error| error.to_string())?;
+    if time >= MirrorPace::INTERVAL_MIN { Ok(time) } else { Err("it must be at least a second".to_owned()) }
+}
+
+fn show_progress(work: MirrorWork) {
+    note(mirror_progress(work));
+}
+
+async fn run_round(mirrors: &Mirrors, source: &Client, progress: &RoundProgress) -> Result<MirrorWork, MirrorError> {
+    mirrors.run_round(source, RoundLimits::default(), progress).await.map(|_| progress.work(false))
+}
+
+impl PlaceArgs {
+    /// Runs a command as the user of the service, with the client file of the caller. A local cluster uses its first machine.
+    fn run<T>(
+        &self,
+        command: impl AsyncFnOnce(&MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let DirectoryArgs { directory, cluster } = &self.place;
+        let cluster = cluster.of([directory])?;
+        let local = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
+        let machine = MachineArgs { dir: self.machine.dir.clone().or(local) }.open();
+        let machine = machine.map_err(|failure| failure.hint("run this as root on a machine of the cluster"))?;
+        run_with_client(
+            |world| machine.privileges.as_caller(|| cluster.client(world)),
+            async |world, client| {
+                let here = MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
+                command(&here, &client.mirrors(directory.name.clone())).await
+            },
+        )
+    }
+}
+
+impl PaceArgs {
+    fn changed(&self, old: MirrorPace) -> MirrorPace {
+        let bytes_per_second_max = self.limit.map_or(old.bytes_per_second_max, |limit| limit.0);
+        MirrorPace { interval: self.every.unwrap_or(old.interval), bytes_per_second_max }
+    }
+
+    pub async fn apply(&self, mirrors: &Mirrors) -> Result<(), Failure> {
+        let old = mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
+        if self.changed(old) != old {
+            mirrors.change(MirrorChange::SetPace(self.changed(old))).await?;
+        }
+        Ok(())
+    }
+}
+
+impl AddArgs {
+    pub fn run(&self) -> Result<(), Failure> {
+        let (invitation, directory) = (read_invitation(&self.from, "mirror allow")?, &self.target.place.directory);
+        directory.check_new()?;
+        self.keep
+            .iter()
+            .try_for_each(|name| SnapshotInfo::check_name(name))
+            .map_err(|it| Failure::new(FailureKind::Usage, it))?;
+        let options = TargetOptions {
+            pace: self.pace.changed(MirrorPace::default()),
+            needs_schedule: !self.no_schedule,
+            keep: self.keep.clone(),
+            accepts_versions: self.current_only,
+        };
+        self.target.run(async |here, mirrors| {
+            let source = here.join_source(&invitation, self.source.as_ref()).await?;
+            let name = mirror_name(&source.status);
+            let added = here.add(source, &options).await;
+            if let Err(MirrorError::Diverged(changes)) = &added {
+                changes.iter().try_for_each(|it| print(format_args!("{}\n", DifferenceReport::from(it.clone()))))?;
+            }
+            added?;
+            self.pace.apply(mirrors).await?;
+            note(format_args!("{directory} is read-only, and follows {name} of the cluster {}", invitation.cluster));
+            note(format_args!("not copied: {LEFT_OUT}"));
+            note("the service of this machine runs the mirror; see `dfs-cli mirror status`");
+            Ok(())
+        })
+    }
+}
+
+impl VerifyArgs {
+    pub fn run(&self) -> Result<(), Failure> {
+        let bytes = if self.all { ComparedBytes::All } else { ComparedBytes::Sample };
+        let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
+            Ok((mirrors.verify(source, bytes, progress).await?, progress.work(true)))
+        };
+        let (found, work) = self.target.run(async |here, _| here.take_over(true, &show_progress, verify).await)?;
+        let lines = || String::from_iter(found.named.iter().map(|(name, how)| format!("{name}: {how}\n")));
+        show(self.json, || MirrorVerifyReport::new(&found, work), lines)?;
+        if found.differences > 0 {
+            let message = format!("{} from the source", count(found.differences, "name differs", "names differ"));
+            return Err(Failure::new(FailureKind::Integrity, message).hint("`dfs-cli mirror resync` repairs the copy"));
+        }
+        note(format_args!("the snapshot of {} UTC equals its source: {}", utc(found.time), mirror_progress(work)));
+        Ok(())
+    }
+}
+
+impl ResyncArgs {
+    pub fn run(&self) -> Result<(), Failure> {
+        let invitation = self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
+        self.target.run(async |here, _| {
+            let source = match &invitation {
+                Some(invitation) => Some(here.join_source(invitation, self.source.as_ref()).await?),
+                None => None,
+            };
+            here.resync(source).await?;
+            note("the last snapshot is held; if this command is interrupted, the service goes on");
+            let work = here.take_over(false, &show_progress, run_round).await?;
+            note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
+            Ok(())
+        })
+    }
+}
+
+impl PromoteArgs {
+    pub fn run(&self) -> Result<(), Failure> {
+        let place = &self.target.place;
+        let promote = async |mirrors: &Mirrors| {
+            let status = mirrors.show().await?;
+            status.mirror.as_ref().ok_or_else(|| super::no_role(&place.directory))?;
+            let snapshot = mirrors.promote(self.force).await?;
+            note(format_args!("{} is writable", place.directory));
+            if let Some(goal) = snapshot {
+                let lost =
+                    if self.force { "any later changes at the source are missing" } else { "nothing is missing" };
+                note(format_args!("it has the state of {} UTC; {lost}", utc(goal.time)));
+            }
+            Ok(())
+        };
+        if self.force {
+            return place.run(async |_, _, mirrors| promote(mirrors).await);
+        }
+        self.target.run(async |here, mirrors| {
+            if mirrors.show().await?.target().is_none() {
+                return promote(mirrors).await;
+            }
+            let finish = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
+                mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
+                promote(mirrors).await.map_err(MirrorError::Failed)
+            };
+            here.take_over(false, &show_progress, finish).await
+        })
+    }
+}

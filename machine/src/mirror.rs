@@ -1,0 +1,206 @@
+//! The mirrors that a machine runs. It has two client files for each, and no other state. See ADR 0064.
+//!
+//! ```text
+//! mirror-INODE.source.toml   for the cluster of the source
+//! mirror-INODE.target.toml   for the own cluster; it is written last, and the service runs a process for each such file
+//! ```
+
+use crate::directory::MachineDirectory;
+use crate::join::{earlier_key, join_user};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::mirror_name;
+use dfs_client::{
+    Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner, Mirrors,
+    RoundProgress, TargetOptions,
+};
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{InvitedRole, MirrorChange, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
+use dfs_transport::world::World;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long the invitation for the user of a target is valid. It is used at once.
+const OWN_INVITATION_VALIDITY: Duration = Duration::from_secs(600);
+/// The end of the name of the client file for the source.
+const SOURCE: &str = ".source.toml";
+/// The end of the name of the client file for the own cluster.
+const TARGET: &str = ".target.toml";
+
+/// A directory of the cluster, for a command that an administrator runs on one of its machines.
+pub struct MachineMirror<'m> {
+    world: &'m World,
+    machine: &'m MachineDirectory,
+    host: String,
+    admin: &'m Client,
+    directory: Option<FileName>,
+}
+
+/// The source that an invitation leads to.
+pub struct InvitedSource {
+    client: Client,
+    /// The client file. It has a name of its own until the mirror is added, so that a refused command can be repeated.
+    path: PathBuf,
+    /// The directory there.
+    pub status: MirrorStatus,
+}
+
+impl MachineDirectory {
+    /// Returns the directories whose mirrors this machine can run.
+    pub(crate) fn mirrors(&self) -> Vec<InodeId> {
+        let root = |name: &str| name.strip_prefix("mirror-")?.strip_suffix(TARGET)?.parse().ok().map(InodeId);
+        self.system.list(self.root()).unwrap_or_default().iter().filter_map(|name| root(name.to_str()?)).collect()
+    }
+
+    /// Deletes the client files of a mirror.
+    pub fn forget_mirror(&self, root: InodeId) -> Result<(), Failure> {
+        [TARGET, SOURCE].iter().try_for_each(|side| self.remove(&format!("mirror-{root}{side}")))
+    }
+
+    fn mirror_file(&self, root: InodeId, side: &str) -> PathBuf {
+        self.path(format!("mirror-{root}{side}"))
+    }
+}
+
+/// Runs a mirror until its user is removed, and then deletes its client files.
+pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Result<(), Failure> {
+    let (host, path) = (machine.read()?.name, machine.mirror_file(root, TARGET));
+    let target = Client::from_file(world, &path, ClientSettings::default())?;
+    let connect = |settings| Client::from_file(world, &machine.mirror_file(root, SOURCE), settings);
+    MirrorRunner::new(&target, root, &host, &connect).run().await;
+    // `mirror add` may have written the files of a new mirror.
+    let _lock = machine.lock().await?;
+    if Client::from_file(world, &path, ClientSettings::default())?.key_id() == target.key_id() {
+        tracing::info!("the key of the mirror is revoked, so its client files are deleted");
+        machine.forget_mirror(root)?;
+    }
+    Ok(())
+}
+
+impl<'m> MachineMirror<'m> {
+    /// Checks that the machine belongs to the cluster of `admin`. `directory` is `None` for the root of the tree.
+    pub async fn new(
+        world: &'m World,
+        machine: &'m MachineDirectory,
+        admin: &'m Client,
+        directory: Option<FileName>,
+    ) -> Result<MachineMirror<'m>, Failure> {
+        let file = machine.read()?;
+        if admin.admin().who_leads().await?.cluster.is_some_and(|cluster| cluster.id != file.cluster) {
+            let message = format!("the machine {} belongs to another cluster", file.name);
+            return Err(Failure::new(FailureKind::Usage, message).hint("choose the right one with --cluster or --dir"));
+        }
+        Ok(MachineMirror { world, machine, host: file.name, admin, directory })
+    }
+
+    fn mirrors(&self) -> Mirrors {
+        self.admin.mirrors(self.directory.clone())
+    }
+
+    /// Joins the cluster of an invitation from `mirror allow`, and finds the directory that it allows. `name` chooses among several.
+    pub async fn join_source(
+        &self,
+        invitation: &Invitation,
+        name: Option<&FileName>,
+    ) -> Result<InvitedSource, Failure> {
+        let wrong = |cause: &str| {
+            Failure::new(FailureKind::Usage, cause)
+                .hint("use the line that `dfs-cli mirror allow` has printed at the other site")
+        };
+        let InvitedRole::User(user) = &invitation.role else {
+            return Err(wrong("this invitation is not for a mirror"));
+        };
+        if Some(invitation.cluster) == self.admin.cluster_id() {
+            return Err(wrong("this invitation is of the cluster that would be the target"));
+        }
+        let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
+        // With a key that this machine has already, a used invitation works again.
+        let mut known = self.machine.mirrors().into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
+        if let Some(known) = known.find(|known| matches!(earlier_key(known, invitation), Ok(Some(_)))) {
+            std::fs::copy(&known, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        }
+        self.join(invitation, &path).await?;
+        let client = Client::from_file(self.world, &path, ClientSettings::default())?;
+        let mut allowed = client.tree().mirrors().await.map_err(MirrorError::Source)?;
+        allowed.retain(|it| matches!(it.mirror.as_ref().map(|it| &it.role), Some(MirrorRole::Source(it)) if it.users.contains(user)));
+        let (names, wanted) = (Vec::from_iter(allowed.iter().map(mirror_name)), name.or(self.directory.as_ref()));
+        let is_wanted = |it: &MirrorStatus| it.directory.as_deref() == Some(wanted.map_or(&[][..], FileName::as_bytes));
+        match allowed.iter().position(is_wanted).or((allowed.len() == 1 && name.is_none()).then_some(0)) {
+            Some(at) => Ok(InvitedSource { client, path, status: allowed.swap_remove(at) }),
+            None if names.is_empty() => Err(wrong(&format!("{user} may mirror no directory of that cluster"))),
+            None => Err(Failure::new(FailureKind::Usage, format_args!("{user} may mirror {}", names.join(", ")))
+                .hint("choose one with --source")),
+        }
+    }
+
+    async fn join(&self, invitation: &Invitation, path: &Path) -> Result<(), Failure> {
+        join_user(self.world, invitation, path, self.machine.root(), self.machine.program.notes).await.map(drop)
+    }
+
+    /// Makes the directory the target of `source`, and creates it if necessary. Gives this machine the keys, also if it is a target already.
+    pub async fn add(&self, source: InvitedSource, options: &TargetOptions) -> Result<(), MirrorError> {
+        if source.status.has_versions
+            && !options.accepts_versions
+            && !self.mirrors().show().await.is_ok_and(|it| it.target().is_some())
+        {
+            return Err(MirrorError::HasVersions);
+        } else if let Some(name) = &self.directory
+            && self.admin.tree().find(name.clone()).await?.is_none()
+        {
+            self.admin.tree().make_directory(name.clone(), FileTime::from(self.world.wall_clock.now())).await?;
+        }
+        let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
+        self.mirrors().add(&source.client.mirrors(name), options).await?;
+        self.keep_keys(source).await.map_err(MirrorError::Failed)
+    }
+
+    /// Makes the next round compare both trees, with a new source if there is one.
+    pub async fn resync(&self, source: Option<InvitedSource>) -> Result<(), Failure> {
+        let old = self.mirrors().show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.source;
+        self.mirrors().change(MirrorChange::Resync(source.as_ref().map_or(old, |it| it.status.place))).await?;
+        match source {
+            Some(source) => self.keep_keys(source).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the client files the names that the service looks for.
+    async fn keep_keys(&self, source: InvitedSource) -> Result<(), Failure> {
+        source.client.close().await;
+        let status = self.mirrors().show().await?;
+        let (root, target) = (status.place.root, status.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?);
+        let role = InvitedRole::User(target.user.clone());
+        let invitation = self.admin.joining().invite(role, 1, OWN_INVITATION_VALIDITY).await?;
+        let (_lock, own) = (self.machine.lock().await?, self.machine.mirror_file(root, TARGET));
+        if earlier_key(&own, &invitation).is_err() {
+            self.machine.forget_mirror(root)?;
+        }
+        let path = self.machine.mirror_file(root, SOURCE);
+        self.machine.system.rename(&source.path, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        self.join(&invitation, &own).await?;
+        // A machine that had a key has not used the invitation.
+        Ok(self.admin.joining().revoke_invitation(invitation.id()).await.map(drop)?)
+    }
+
+    /// Does `work` in place of the service. See [`MirrorRunner::take_over`].
+    ///
+    /// # Errors
+    /// Also if this machine has no key for the source.
+    pub async fn take_over<T>(
+        &self,
+        is_verification: bool,
+        show: &dyn Fn(MirrorWork),
+        work: impl AsyncFn(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
+    ) -> Result<T, Failure> {
+        let status = self.mirrors().show().await?;
+        let (root, path) = (status.place.root, self.machine.mirror_file(status.place.root, SOURCE));
+        if status.target().is_none() {
+            return Err(ClientError::Refused(MirrorRefusal::NotTarget.into()).into());
+        } else if !self.machine.system.has(&path) {
+            let host = status.activity.map_or("the machine on which the mirror was added".to_owned(), |it| it.host);
+            let message = format!("{} has no key for the source of this mirror", self.host);
+            return Err(Failure::new(FailureKind::NotFound, message).hint(format_args!("run this on {host}")));
+        }
+        let connect = |settings| Client::from_file(self.world, &path, settings);
+        Ok(MirrorRunner::new(self.admin, root, &self.host, &connect).take_over(is_verification, show, work).await?)
+    }
+}

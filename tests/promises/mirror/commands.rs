@@ -1,0 +1,138 @@
+//! Tests `dfs-cli mirror`, and the service that runs the rounds.
+
+use super::two_clusters;
+use crate::cluster::{Cluster, CommandResult, bytes, wait_until};
+use serde_json::Value;
+
+fn run(cluster: &Cluster, line: &str) -> CommandResult {
+    cluster.run(&Vec::from_iter(line.split(' ')))
+}
+
+fn allow(cluster: &Cluster, site: &str) -> String {
+    run(cluster, &format!("mirror allow projects {site}")).succeeds().stdout.trim().to_owned()
+}
+
+fn status(cluster: &Cluster) -> Value {
+    cluster.json(&["mirror", "status"])
+}
+
+fn wait_for_file(cluster: &Cluster, name: &str) {
+    wait_until(name, || run(cluster, &format!("stat projects/.snapshots/latest/{name}")).code == 0);
+}
+
+/// Waits until `status` has the problem of a failing mirror, with these words in its advice.
+fn wait_for_failure(cluster: &Cluster, advice: &str) {
+    wait_until(advice, || {
+        let problems = cluster.json(&["status"])["problems"].as_array().unwrap().clone();
+        problems.iter().any(|problem| problem["kind"] == "mirror_fails" && problem.to_string().contains(advice))
+    });
+}
+
+#[test]
+fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
+    let [first, second] = two_clusters();
+    first.put("projects/a", &bytes(1000, 1));
+    let invitation = allow(&first, "site-b");
+    run(&first, &format!("mirror add copy --from {invitation}")).fails(2, "would be the target");
+    second.put("projects/own", b"own");
+    let add = format!("mirror add projects --from {invitation} --every 1s");
+    run(&second, &add).fails(6, "--keep NAME");
+    assert!(run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users"));
+    wait_for_file(&second, "a");
+    assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
+    let roots = second.json(&["snapshot", "list"]);
+    assert_eq!((&roots["hourly"], &roots["daily"]), (&24.into(), &7.into()));
+    run(&second, "rm projects/a").fails(6, "read-only");
+    run(&second, "mirror verify projects --all").succeeds();
+
+    second.launcher(&["down"]).succeeds();
+    first.put("projects/b", &bytes(1000, 2));
+    second.launcher(&["up", "-d"]).succeeds();
+    wait_for_file(&second, "b");
+    assert!(run(&second, "status").stdout.contains("projects: target") && status(&first)["users"][0] == "site-b");
+
+    run(&second, "mirror promote projects").fails(6, "not demoted");
+    run(&second, "mirror pause projects").succeeds();
+    first.put("projects/c", &bytes(1000, 3));
+    run(&first, "mirror demote projects").succeeds();
+    run(&second, "mirror resume projects").succeeds();
+    assert!(run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing"));
+    second.put("projects/d", &second.get("projects/c"));
+    run(&first, &format!("mirror add projects --from {} --every 1s", allow(&second, "site-a"))).succeeds();
+    wait_for_file(&first, "d");
+
+    run(&first, "mirror promote projects --force").succeeds();
+    second.put("projects/only-second", b"2");
+    let refused =
+        run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b"))).fails(6, "was changed");
+    assert!(refused.stdout.contains("+\tonly-second"), "{}", refused.stdout);
+    for cluster in [&first, &second] {
+        run(cluster, "mirror remove projects --yes").succeeds();
+        run(cluster, "mirror status projects").fails(3, "no role");
+        let machine = std::fs::read_dir(cluster.path().join("hosts")).unwrap().next().unwrap().unwrap().path();
+        let is_key = |name: String| name.ends_with(".source.toml") || name.ends_with(".target.toml");
+        wait_until("the keys are deleted", || {
+            !std::fs::read_dir(&machine).unwrap().any(|entry| is_key(entry.unwrap().file_name().into_string().unwrap()))
+        });
+    }
+}
+
+#[test]
+fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
+    let [source, target] = two_clusters();
+    source.put("projects/a", &bytes(1000, 1));
+    let add =
+        |site| run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, site))).succeeds();
+    add("site-b");
+    wait_for_file(&target, "a");
+
+    run(&target, "quota projects --bytes 1KiB").succeeds();
+    source.put("projects/b", &bytes(1000, 2));
+    wait_for_failure(&target, "dfs-cli quota");
+    run(&target, "stat projects/.snapshots/latest/b").fails(3, "no such");
+    run(&target, "quota projects --bytes none").succeeds();
+    wait_for_file(&target, "b");
+
+    run(&source, "users remove site-b --yes").succeeds();
+    wait_for_failure(&target, "dfs-cli mirror allow");
+    source.put("projects/c", &bytes(1000, 3));
+    add("site-c");
+    wait_for_file(&target, "c");
+
+    run(&source, "mirror remove projects --yes").succeeds();
+    allow(&source, "site-c");
+    wait_for_failure(&target, "dfs-cli mirror resync");
+    source.put("projects/d", &bytes(1000, 4));
+    run(&target, "mirror resync projects").succeeds();
+    assert_eq!(target.get("projects/.snapshots/latest/d"), bytes(1000, 4));
+    wait_until("the mirror works", || status(&target)["error"].is_null() && status(&target)["host"].is_string());
+
+    source.launcher(&["down"]).succeeds();
+    wait_for_failure(&target, "mirror promote");
+}
+
+#[test]
+fn the_key_of_the_other_site_can_only_read_its_directory() {
+    let cluster = Cluster::start(1, 1);
+    for name in ["projects/a", "public/b"] {
+        cluster.put(name, b"1");
+    }
+    run(&cluster, "grant / --group everyone --allow all").succeeds();
+    crate::rights::add_user(&cluster, "alice");
+    run(&cluster, "mirror allow projects alice").fails(6, "ordinary user");
+    let file = cluster.path().join("site.toml").display().to_string();
+    run(&cluster, &format!("join {} --client-file {file}", allow(&cluster, "site-b"))).succeeds();
+    let as_site = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
+    assert_eq!(as_site("cat projects/a").succeeds().stdout, "1");
+    for line in [
+        "rm projects/a",
+        "mkdir projects/d",
+        "mv projects/a projects/b",
+        "cat public/b",
+        "rm public/b",
+        "mirror demote projects",
+    ] {
+        assert_ne!(as_site(line).code, 0, "{line}");
+    }
+    assert_eq!(cluster.names(""), ["projects/a", "public/b"]);
+}

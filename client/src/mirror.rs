@@ -17,15 +17,21 @@ pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 use crate::access::{Grants, Users};
 use crate::error::{ClientError, ErrorKind, Subject};
 use crate::failure::Failure;
+use crate::joining::Joining;
+use crate::report::mirror_name;
 use crate::snapshot::Snapshots;
 use crate::tree::Tree;
+use dfs_core::id::Role;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
-    MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor, SnapshotRefusal, TargetRole,
-    UserSettings,
+    ChangeMirror, Difference, FileTarget, KeyHolder, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
+    MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole,
+    TargetRole, UserSettings,
 };
+
+/// What the names of the users of targets begin with.
+const TARGET_USER_PREFIX: &str = "mirror-";
 
 /// The operations on the mirror of one directory. See [`Client::mirrors`](crate::Client::mirrors).
 #[derive(Clone, Debug)]
@@ -63,8 +69,13 @@ pub enum MirrorError {
     #[error("the source has versioning, and a mirror copies no older versions and no retention")]
     HasVersions,
     /// A user has this name who may have more rights than a mirror needs.
-    #[error("{0} is an ordinary user, whose rights the other site must not get")]
+    #[error(
+        "{0} is the name of an ordinary user, an administrator or a target, whose rights the other site must not get"
+    )]
     OrdinaryUser(String),
+    /// This other directory of the cluster is a target of the same source.
+    #[error("{0} is a mirror of that source already")]
+    HasTarget(String),
     /// The source lacks the snapshot that the next round would start from.
     #[error("the source no longer has the snapshot of the last round")]
     NoCommonSnapshot,
@@ -100,6 +111,18 @@ impl Default for TargetOptions {
 }
 
 impl MirrorError {
+    /// Returns true if the target has refused something that the goal contains, so that the same goal would fail again.
+    fn is_about_goal(&self) -> bool {
+        match self {
+            MirrorError::Local(
+                ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_),
+            ) => true,
+            MirrorError::Local(error) => error.kind() == ErrorKind::Quota,
+            MirrorError::Name { cause, .. } => cause.is_about_goal(),
+            _ => false,
+        }
+    }
+
     /// Returns the refusal of the target's cluster, if that is the cause.
     fn refusal(&self) -> Option<&MirrorRefusal> {
         match self {
@@ -160,6 +183,15 @@ impl Mirrors {
         if self.show().await?.target().is_some() {
             return Err(MirrorRefusal::IsTarget.into());
         }
+        // An administrator has no record of a user, but can own buckets and sessions by its name.
+        let client = &self.0.tree.client;
+        let is_admin = |holder: &KeyHolder| holder.role == Role::Admin && holder.name == user;
+        if user.starts_with(TARGET_USER_PREFIX)
+            || client.endpoint.identity().name == user
+            || Joining(client).holders().await?.iter().any(|(_, holder)| is_admin(holder))
+        {
+            return Err(MirrorError::OrdinaryUser(user.to_owned()));
+        }
         self.set_up_user(user).await?;
         self.change(MirrorChange::Allow(user.to_owned())).await?;
         let grants = Grants(&self.0.tree.client);
@@ -184,7 +216,7 @@ impl Mirrors {
     async fn new_user(&self) -> Result<String, MirrorError> {
         let root = self.show().await?.place.root;
         for number in 1_u64.. {
-            let name = format!("mirror-{root}-{number}");
+            let name = format!("{TARGET_USER_PREFIX}{root}-{number}");
             match self.set_up_user(&name).await {
                 Ok(UserSettings { is_disabled: true, .. })
                 | Err(
@@ -204,11 +236,17 @@ impl Mirrors {
     /// [`MirrorError::Diverged`] has the changes that would be lost.
     pub async fn add(&self, source: &Mirrors, options: &TargetOptions) -> Result<String, MirrorError> {
         let status = source.show().await.map_err(MirrorError::Source)?;
-        let user = match self.show().await?.target() {
+        let own = self.show().await?;
+        let user = match own.target() {
             Some(target) if target.source == status.place => target.user.clone(),
             Some(_) => return Err(MirrorError::OtherSource),
             None if status.has_versions && !options.accepts_versions => return Err(MirrorError::HasVersions),
             None => {
+                // With the same user at the source, each would delete the snapshots of the other.
+                let is_twin = |other: &&MirrorStatus| other.target().is_some_and(|other| other.source == status.place);
+                if let Some(twin) = self.0.tree.mirrors().await?.iter().find(is_twin) {
+                    return Err(MirrorError::HasTarget(mirror_name(twin)));
+                }
                 let theirs = source.0.list().await.map_err(MirrorError::Source)?;
                 let common = self.0.list().await?.into_iter().rfind(|own| {
                     matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
@@ -226,6 +264,9 @@ impl Mirrors {
                 }
             }
         };
+        if let Some(MirrorRole::Source(former)) = own.mirror.map(|mirror| mirror.role) {
+            self.revoke_readers(former).await?;
+        }
         let rights = Right::List | Right::Read | Right::Write.into();
         Grants(&self.0.tree.client).grant(self.0.target(), Principal::User(user.clone()), rights).await?;
         Ok(user)
@@ -264,10 +305,7 @@ impl Mirrors {
             MirrorRole::Source(source) if source.is_demoted => return Err(MirrorRefusal::NeedsForce.into()),
             // The role ends last, so that an interrupted call can be repeated.
             MirrorRole::Source(source) => {
-                for user in source.users {
-                    let grants = Grants(&self.0.tree.client);
-                    grants.revoke(self.0.target(), Principal::User(user), Right::List | Right::Read).await?;
-                }
+                self.revoke_readers(source).await?;
                 for info in self.0.list().await? {
                     if matches!(info.author, SnapshotAuthor::Mirror(_)) && !info.is_held {
                         self.0.change(&info.name, SnapshotAction::Delete).await?;
@@ -275,6 +313,16 @@ impl Mirrors {
                 }
                 self.change(MirrorChange::Remove).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Takes from the users of a source what [`Mirrors::allow`] has granted.
+    async fn revoke_readers(&self, source: SourceRole) -> Result<(), ClientError> {
+        for user in source.users {
+            Grants(&self.0.tree.client)
+                .revoke(self.0.target(), Principal::User(user), Right::List | Right::Read)
+                .await?;
         }
         Ok(())
     }

@@ -47,7 +47,12 @@ pub struct InvitedSource {
 impl MachineDirectory {
     /// Returns the directories whose mirrors this machine can run.
     pub(crate) fn mirrors(&self) -> Vec<InodeId> {
-        let root = |name: &str| name.strip_prefix("mirror-")?.strip_suffix(TARGET)?.parse().ok().map(InodeId);
+        self.mirrors_with(TARGET)
+    }
+
+    /// Returns the directories for which this machine has the client file of one side.
+    fn mirrors_with(&self, side: &str) -> Vec<InodeId> {
+        let root = |name: &str| name.strip_prefix("mirror-")?.strip_suffix(side)?.parse().ok().map(InodeId);
         self.system.list(self.root()).unwrap_or_default().iter().filter_map(|name| root(name.to_str()?)).collect()
     }
 
@@ -114,11 +119,15 @@ impl<'m> MachineMirror<'m> {
         }
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
         // With a key that this machine has already, a used invitation works again.
-        let mut known = self.machine.mirrors().into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
+        let mut known =
+            self.machine.mirrors_with(SOURCE).into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
         if let Some(known) = known.find(|known| matches!(earlier_key(known, invitation), Ok(Some(_)))) {
             std::fs::copy(&known, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
         }
-        self.join(invitation, &path).await?;
+        self.join(invitation, &path).await.map_err(|failure| match failure.kind {
+            FailureKind::Denied => failure.hint("`dfs-cli mirror allow` at the other site prints a new one"),
+            _ => failure,
+        })?;
         let client = Client::from_file(self.world, &path, ClientSettings::default())?;
         let mut allowed = client.tree().mirrors().await.map_err(MirrorError::Source)?;
         allowed.retain(|it| matches!(it.mirror.as_ref().map(|it| &it.role), Some(MirrorRole::Source(it)) if it.users.contains(user)));
@@ -154,9 +163,21 @@ impl<'m> MachineMirror<'m> {
     }
 
     /// Makes the next round compare both trees, with a new source if there is one.
-    pub async fn resync(&self, source: Option<InvitedSource>) -> Result<(), Failure> {
-        let old = self.mirrors().show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.source;
-        self.mirrors().change(MirrorChange::Resync(source.as_ref().map_or(old, |it| it.status.place))).await?;
+    pub async fn resync(&self, source: Option<InvitedSource>, accepts_versions: bool) -> Result<(), Failure> {
+        let status = self.mirrors().show().await?;
+        let old = status.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?;
+        if status.mirror.as_ref().is_some_and(|mirror| mirror.is_unconfirmed) {
+            return Err(MirrorError::from(MirrorRefusal::Unconfirmed).into());
+        } else if old.is_paused {
+            return Err(MirrorError::from(MirrorRefusal::Paused).into());
+        } else if source.as_ref().is_some_and(|it| it.status.has_versions && it.status.place != old.source)
+            && !accepts_versions
+        {
+            return Err(MirrorError::HasVersions.into());
+        } else if source.is_none() {
+            self.source_file(&status)?;
+        }
+        self.mirrors().change(MirrorChange::Resync(source.as_ref().map_or(old.source, |it| it.status.place))).await?;
         match source {
             Some(source) => self.keep_keys(source).await,
             None => Ok(()),
@@ -181,6 +202,19 @@ impl<'m> MachineMirror<'m> {
         Ok(self.admin.joining().revoke_invitation(invitation.id()).await.map(drop)?)
     }
 
+    /// Returns the client file for the source of a target. Fails if this machine lacks it.
+    fn source_file(&self, status: &MirrorStatus) -> Result<PathBuf, Failure> {
+        let path = self.machine.mirror_file(status.place.root, SOURCE);
+        if status.target().is_none() {
+            return Err(ClientError::Refused(MirrorRefusal::NotTarget.into()).into());
+        } else if !self.machine.system.has(&path) {
+            let host = status.activity.as_ref().map_or("the machine on which the mirror was added", |it| &it.host);
+            let message = format!("{} has no key for the source of this mirror", self.host);
+            return Err(Failure::new(FailureKind::NotFound, message).hint(format_args!("run this on {host}")));
+        }
+        Ok(path)
+    }
+
     /// Does `work` in place of the service. See [`MirrorRunner::take_over`].
     ///
     /// # Errors
@@ -192,14 +226,7 @@ impl<'m> MachineMirror<'m> {
         work: impl AsyncFn(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, Failure> {
         let status = self.mirrors().show().await?;
-        let (root, path) = (status.place.root, self.machine.mirror_file(status.place.root, SOURCE));
-        if status.target().is_none() {
-            return Err(ClientError::Refused(MirrorRefusal::NotTarget.into()).into());
-        } else if !self.machine.system.has(&path) {
-            let host = status.activity.map_or("the machine on which the mirror was added".to_owned(), |it| it.host);
-            let message = format!("{} has no key for the source of this mirror", self.host);
-            return Err(Failure::new(FailureKind::NotFound, message).hint(format_args!("run this on {host}")));
-        }
+        let (root, path) = (status.place.root, self.source_file(&status)?);
         let connect = |settings| Client::from_file(self.world, &path, settings);
         Ok(MirrorRunner::new(self.admin, root, &self.host, &connect).take_over(is_verification, show, work).await?)
     }

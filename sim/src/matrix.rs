@@ -39,7 +39,9 @@ impl<'w> SimulatedDoors<'w> {
         if place == Place::Mirrored {
             let target = SimulatedDoors::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
             let [source_role, target_role] = [&doors, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
-            source_role.allow(&admin.client().identity().name).await?;
+            let user = &admin.client().identity().name;
+            admin.client().users().add(user, None).await?;
+            source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
             target_role.add(&source_role, &Default::default()).await?;
             doors.target = Some(Box::new(target));
         }

@@ -14,6 +14,13 @@ impl From<MirrorError> for Failure {
         let message = error.to_string();
         let refused = |hint: &str| Failure::new(FailureKind::Refused, &message).hint(hint);
         match error {
+            MirrorError::Local(error) if error.kind() == ErrorKind::Quota => {
+                Failure::from(error).hint("raise the limit with `dfs-cli quota`, or delete files at the source")
+            }
+            MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => {
+                refused("shorten the name at the source, or move the target to a shorter one")
+            }
+            MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
             MirrorError::Local(error) => error.into(),
             MirrorError::Failed(failure) => failure,
             MirrorError::Name { cause, .. } => Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) },
@@ -21,6 +28,9 @@ impl From<MirrorError> for Failure {
                 let hint = match (&error, error.kind()) {
                     (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
                         "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
+                    }
+                    (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
+                        "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` there"
                     }
                     (ClientError::Refused(Refusal::Mirror(_)), _)
                     | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,

@@ -3,13 +3,15 @@
 use super::walk::Walk;
 use super::{MirrorError, Mirrors};
 use crate::client::Client;
-use crate::error::{ErrorKind, Subject};
+use crate::error::{ClientError, ErrorKind, Subject};
+use crate::progress::Progress;
 use crate::session::Sessions;
 use crate::snapshot::{RollbackRequest, Snapshots};
 use crate::tree::Tree;
 use dfs_core::id::{CommitNumber, SnapshotId};
 use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
 use dfs_core::mirror::ChangedNames;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, MirrorGoal, MirrorRefusal, RoundStep, SnapshotAction,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
@@ -45,8 +47,18 @@ pub struct RoundProgress {
     pub files: AtomicU64,
     /// The bytes of files that were copied or compared.
     pub bytes: AtomicU64,
+    /// The bytes that are stored at the target. Unlike `bytes`, it includes those that no commit has yet.
+    pub staged_bytes: AtomicU64,
     /// The number of names of files in the goal, if all are compared. Otherwise zero.
     pub total_files: AtomicU64,
+}
+
+impl Progress for RoundProgress {
+    fn started(&self, _: Option<u64>) {}
+
+    fn advanced(&self, bytes: u64) {
+        self.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
 }
 
 /// The directory at the source.
@@ -186,11 +198,33 @@ impl Mirrors {
         }
     }
 
+    /// Gives up the goal of the open round, if the source has changed since. The next round then copies its present state.
+    pub(super) async fn give_up_goal(&self, source: &Client) -> Result<(), MirrorError> {
+        let role = self.role().await?;
+        let (all, directory) = (source_snapshots(source, &role).await?, FileTarget::Inode(role.source.root));
+        let open = role.round.as_ref().filter(|_| !role.is_restoring());
+        let Some(goal) = open.and_then(|round| with_id(&all, round.goal.id)) else { return Ok(()) };
+        let changes =
+            source.tree().differences(&directory, (&goal.name, None), 0).await.map_err(MirrorError::Source)?;
+        if changes.is_some_and(|changes| changes.is_empty()) {
+            return Ok(());
+        } else if role.base().is_some() {
+            self.restore().await?;
+        }
+        let request = ChangeSnapshot { directory, name: goal.name, action: SnapshotAction::Delete };
+        source.tree().ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)
+    }
+
     /// Undoes the open round.
     pub(super) async fn restore(&self) -> Result<(), MirrorError> {
         let request = RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
-        let restore =
-            async |own: Snapshots| own.roll_back(&request, &|| ()).await?.check().map_err(MirrorError::Failed);
+        let restore = async |own: Snapshots| {
+            let done = own.roll_back(&request, &|| ()).await?;
+            if done.failed.values().any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_)))) {
+                return Err(MirrorRefusal::Superseded.into());
+            }
+            done.check().map_err(MirrorError::Failed)
+        };
         self.in_round(RoundStep::Restore, restore).await
     }
 

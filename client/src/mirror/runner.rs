@@ -31,6 +31,8 @@ const VERIFICATION_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 const VERIFICATION_RETRY: Duration = Duration::from_secs(3600);
 /// The last failure is no longer reported when a new try has worked for this long.
 const RECOVERED_AFTER: Duration = Duration::from_secs(120);
+/// The smallest and the largest number of failed tries between two changes of a goal that the target refuses.
+const GIVE_UP_TRIES: (u32, u32) = (4, 64);
 /// How often a command begins its work again, because the service had not stopped its own yet.
 const TAKE_OVER_TRIES: u32 = 3;
 
@@ -112,8 +114,16 @@ impl<'r> MirrorRunner<'r> {
     /// Runs a round, and then a verification if that is due.
     async fn take_turn(&mut self, status: &MirrorStatus, target: &TargetRole, retry: &mut Retry) {
         let limits = self.limits;
+        // A goal that does not fit is given up ever more rarely, since the work on it is lost.
+        let tries = retry.failures + 1;
+        let may_give_up =
+            tries >= GIVE_UP_TRIES.0 && (tries.is_power_of_two() || tries.is_multiple_of(GIVE_UP_TRIES.1));
         let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-            mirrors.run_round(source, limits, progress).await
+            let outcome = mirrors.run_round(source, limits, progress).await;
+            if may_give_up && outcome.as_ref().is_err_and(MirrorError::is_about_goal) {
+                mirrors.give_up_goal(source).await?;
+            }
+            outcome
         };
         if let Err(error) = self.perform(status, (RunnerClaim::IfFree, false), &|_| (), round).await {
             retry.failures += 1;
@@ -236,6 +246,7 @@ impl RoundProgress {
     #[must_use]
     pub fn work(&self, is_verification: bool) -> MirrorWork {
         let [files, bytes, total] = [&self.files, &self.bytes, &self.total_files].map(|it| it.load(Ordering::Relaxed));
+        let bytes = bytes.max(self.staged_bytes.load(Ordering::Relaxed));
         MirrorWork { is_verification, files, bytes, total_files: (total > 0).then_some(total) }
     }
 }

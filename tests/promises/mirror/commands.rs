@@ -1,8 +1,9 @@
 //! Tests `dfs-cli mirror`, and the service that runs the rounds.
 
 use super::two_clusters;
-use crate::cluster::{Cluster, CommandResult, bytes, wait_until};
+use crate::cluster::{Cluster, CommandResult, bytes, wait_until, wait_within};
 use serde_json::Value;
+use std::time::Duration;
 
 fn run(cluster: &Cluster, line: &str) -> CommandResult {
     cluster.run(&Vec::from_iter(line.split(' ')))
@@ -44,6 +45,8 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     assert_eq!((&roots["hourly"], &roots["daily"]), (&24.into(), &7.into()));
     run(&second, "rm projects/a").fails(6, "read-only");
     run(&second, "mirror verify projects --all").succeeds();
+    run(&second, &format!("mirror add twin --from {invitation}"))
+        .fails(6, "projects is a mirror of that source already");
 
     second.launcher(&["down"]).succeeds();
     first.put("projects/b", &bytes(1000, 2));
@@ -55,11 +58,13 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, "mirror pause projects").succeeds();
     first.put("projects/c", &bytes(1000, 3));
     run(&first, "mirror demote projects").succeeds();
+    run(&second, "mirror resync projects").fails(6, "paused");
     run(&second, "mirror resume projects").succeeds();
     assert!(run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing"));
     second.put("projects/d", &second.get("projects/c"));
     run(&first, &format!("mirror add projects --from {} --every 1s", allow(&second, "site-a"))).succeeds();
     wait_for_file(&first, "d");
+    assert!(!run(&first, "grants projects").succeeds().stdout.contains("site-b"));
 
     run(&first, "mirror promote projects --force").succeeds();
     second.put("projects/only-second", b"2");
@@ -90,8 +95,12 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     source.put("projects/b", &bytes(1000, 2));
     wait_for_failure(&target, "dfs-cli quota");
     run(&target, "stat projects/.snapshots/latest/b").fails(3, "no such");
+    run(&source, "rm projects/b").succeeds();
+    source.put("projects/fits", b"1");
+    wait_within(Duration::from_secs(600), "the goal is given up", || {
+        run(&target, "stat projects/.snapshots/latest/fits").code == 0
+    });
     run(&target, "quota projects --bytes none").succeeds();
-    wait_for_file(&target, "b");
 
     run(&source, "users remove site-b --yes").succeeds();
     wait_for_failure(&target, "dfs-cli mirror allow");
@@ -119,7 +128,9 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
     }
     run(&cluster, "grant / --group everyone --allow all").succeeds();
     crate::rights::add_user(&cluster, "alice");
-    run(&cluster, "mirror allow projects alice").fails(6, "ordinary user");
+    for taken in ["alice", "local", "mirror-2-1"] {
+        run(&cluster, &format!("mirror allow projects {taken}")).fails(6, "ordinary user");
+    }
     let file = cluster.path().join("site.toml").display().to_string();
     run(&cluster, &format!("join {} --client-file {file}", allow(&cluster, "site-b"))).succeeds();
     let as_site = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
@@ -134,5 +145,5 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
     ] {
         assert_ne!(as_site(line).code, 0, "{line}");
     }
-    assert_eq!(cluster.names(""), ["projects/a", "public/b"]);
+    assert_eq!(cluster.names(""), ["home/alice/", "projects/a", "public/b"]);
 }

@@ -31,6 +31,10 @@ impl Access<'_> {
         let Some(locks) = request.locks.as_ref().filter(|_| !self.requester.is_privileged) else {
             return Ok(Permit::ALL);
         };
+        // The key of another site must not block the programs here.
+        if self.requester.is_mirror && !locks.is_empty() {
+            return Err(Refusal::NotPermitted.into());
+        }
         let present = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
         let is_held = |lock: &Lock| present.iter().flatten().any(|held| held.covers(lock));
         let needed = needed_for(locks.iter().filter(|lock| !is_held(lock)));

@@ -43,7 +43,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     }
 }
 
-/// Writes the sums of usage, and records which quotas a round exceeds. It deletes last, so it may need more room for a while.
+/// Writes the sums of usage, and records which quotas a round exceeds. It deletes last, so it may need twice the room for a while.
 fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
     for (directory, change) in usage::write(tx)? {
         if QuotaKind::ALL.into_iter().all(|kind| change.used.of(kind) <= 0) {
@@ -55,6 +55,9 @@ fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), Metadat
             Err(error) => return Err(error),
         };
         let mut record = ROOTS.referred(&tx.state, root)?;
+        if !record.target().is_some_and(TargetRole::is_restoring) && !quota::is_within_twice(&tx.state, directory)? {
+            return Err(refusal.into());
+        }
         let Some(Mirror { role: MirrorRole::Target(TargetRole { round: Some(round), .. }), .. }) = &mut record.mirror
         else {
             return Err(refusal.into());

@@ -122,6 +122,18 @@ pub fn check_within(view: &dyn StateReader, directory: InodeId) -> Result<(), Me
     Ok(())
 }
 
+/// Returns true if a directory uses at most twice of what its quotas allow.
+pub fn is_within_twice(view: &dyn StateReader, directory: InodeId) -> Result<bool, MetadataError> {
+    for applying in of_marked(view, &MarkedDirectories(vec![directory]))? {
+        let (used, Quota { bytes, files }) = (applying.usage(view)?.used, applying.quota);
+        let exceeds = |kind, limit: Option<u64>| limit.is_some_and(|limit| used.of(kind) > 2 * i128::from(limit));
+        if exceeds(QuotaKind::Bytes, bytes) || exceeds(QuotaKind::Files, files.map(|files| files.saturating_add(1))) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Fails with [`Refusal::TrashFull`] if an upload of `bytes` more bytes to these directories has to wait.
 pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
     for ApplyingQuota { directory, quota, .. } in of_marked(view, marked)? {

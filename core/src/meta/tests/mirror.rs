@@ -237,7 +237,8 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
         machine.link(file.inode, "r/b").unwrap();
         machine.rename(9, "r/b", "r/d/b").unwrap();
         machine.create(CreateBlob { size_hint: Some(100), ..create_request(9, "r/d/large") }, &[1, 2, 3]).unwrap();
-        machine.send(whole("r/d/large", Expect::Absent, 100)).unwrap();
+        assert_eq!(excess(machine.send(whole("r/d/large", Expect::Absent, 100)).map(drop)).limit, 50);
+        machine.send(whole("r/d/large", Expect::Absent, 35)).unwrap();
         assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
     });
     assert_eq!(excess(machine.step(session, RoundStep::Complete)).limit, 50);
@@ -416,7 +417,11 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     assert!(matches!(machine.by(SITE, |machine| machine.create_empty("a")), Err(Refusal::AccessDenied { .. })));
     machine.grant("r", user(SITE), "list,read,write").unwrap();
     machine.change_role(add(None, None)).unwrap();
-    machine.run_round(goal(1), |_| ()).unwrap();
+    machine.run_round(goal(1), |machine| machine.create_empty("r/f").unwrap()).unwrap();
+    let (session, inode) = (machine.open_session(), machine.inode("r/f"));
+    let locks = Some(vec![Lock { process: 1, kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1 }]);
+    let claim = machine.by(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
+    assert_eq!(claim.map(drop), Err(Refusal::NotPermitted));
     machine.change_role(Promote { is_forced: true }).unwrap();
     assert!(matches!(machine.by(SITE, |machine| machine.create_empty("r/a")), Err(Refusal::UserDisabled { .. })));
 }

@@ -116,6 +116,9 @@ pub struct ResyncArgs {
     /// The directory at that source, if the invitation allows several
     #[arg(long, value_name = "DIRECTORY", value_parser = directory_name(), requires = "from")]
     source: Option<FileName>,
+    /// Accept a bucket with versioning as that source
+    #[arg(long, requires = "from")]
+    current_only: bool,
 }
 
 #[derive(Args, Debug)]
@@ -234,7 +237,7 @@ impl ResyncArgs {
                 Some(invitation) => Some(here.join_source(invitation, self.source.as_ref()).await?),
                 None => None,
             };
-            here.resync(source).await?;
+            here.resync(source, self.current_only).await?;
             note("the last snapshot is held; if this command is interrupted, the service goes on");
             let work = here.take_over(false, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));

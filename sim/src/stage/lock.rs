@@ -95,9 +95,9 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{call:?} costs one request"), locked).await;
     }
 
-    /// Returns how many requests of clients a metadata node has served, except renewals of sessions.
+    /// Returns how many requests of clients a metadata node has served, except those that a mount sends regularly.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
-        self.count_requests(node, |line| !line.contains("renew_session")).await
+        self.count_requests(node, |line| !line.contains("renew_session") && !line.contains("find_unchanged")).await
     }
 
     /// Locks and unlocks a file in a new session, and sends the first request again. It must not get the lock.

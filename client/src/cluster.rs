@@ -197,7 +197,8 @@ impl ClusterFile {
     #[must_use]
     pub fn store(&self) -> ClusterFileStore {
         // The process may change its working directory.
-        ClusterFileStore(std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()))
+        let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
+        ClusterFileStore { path, cluster: self.cluster }
     }
 
     fn read_identity(&self) -> Result<Identity, IdentityError> {
@@ -210,31 +211,38 @@ impl ClusterFile {
     }
 }
 
-/// A cluster file that a client keeps up to date.
+/// A cluster file that a client keeps up to date. It leaves the file alone if that is replaced by one for another cluster or key.
 #[derive(Clone, Debug)]
-pub struct ClusterFileStore(PathBuf);
+pub struct ClusterFileStore {
+    path: PathBuf,
+    /// The cluster that the file named when the client read it.
+    cluster: Option<ClusterId>,
+}
 
 impl ClusterFileStore {
     /// Replaces the IP addresses in the file by those of the present metadata nodes. Host names stay.
     pub(crate) fn save_members(&self, members: &[NodeAddress]) -> Result<(), StoreError> {
-        ClusterFile::update(&self.0, |file| {
-            file.addresses.retain(|address| matches!(address, HostAddress::Name { .. }));
-            file.addresses.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+        ClusterFile::update(&self.path, |file| {
+            if file.cluster == self.cluster {
+                file.addresses.retain(|address| matches!(address, HostAddress::Name { .. }));
+                file.addresses.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+            }
         })
     }
 }
 
 impl IdentityStore for ClusterFileStore {
     fn load(&self) -> Result<Identity, StoreError> {
-        Ok(ClusterFile::find(&self.0)?.read_identity()?)
+        Ok(ClusterFile::find(&self.path)?.read_identity()?)
     }
 
     fn save(&self, certificate_pem: &str) -> Result<(), StoreError> {
-        match ClusterFile::find(&self.0)?.certificate {
+        let (file, renewed) = (ClusterFile::find(&self.path)?, Pem::Text(certificate_pem.to_owned()));
+        // Fails if the certificate is not for the key that the file has now.
+        ClusterFile { certificate: renewed.clone(), ..file.clone() }.read_identity()?;
+        match file.certificate {
             Pem::File(path) => Ok(replace_file(&path, certificate_pem)?),
-            Pem::Text(_) => {
-                ClusterFile::update(&self.0, |file| file.certificate = Pem::Text(certificate_pem.to_owned()))
-            }
+            Pem::Text(_) => ClusterFile::update(&self.path, |file| file.certificate = renewed),
         }
     }
 }
@@ -265,6 +273,23 @@ mod tests {
         assert_eq!(found.addresses.len(), 2);
         assert!(matches!(found.certificate, Pem::File(path) if path.ends_with("certs/client.pem")));
         assert_eq!(found.key, Pem::File("/etc/dfs/client.key".into()));
+    }
+
+    #[test]
+    fn a_client_does_not_write_into_a_file_that_has_replaced_its_own() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        let write = |cluster| std::fs::write(&path, format!("cluster = \"{}\"{GOOD}", ClusterId(cluster))).unwrap();
+        let address = "10.0.0.9:7400".parse().unwrap();
+        let members = [NodeAddress { node: dfs_core::id::NodeId(1), address }];
+        write(1);
+        let store = ClusterFile::find(&path).unwrap().store();
+        store.save_members(&members).unwrap();
+        assert!(ClusterFile::find(&path).unwrap().addresses.contains(&HostAddress::Ip(address)));
+        write(2);
+        let other = ClusterFile::find(&path).unwrap();
+        store.save_members(&members).unwrap();
+        assert_eq!(ClusterFile::find(&path).unwrap(), other);
     }
 
     #[test]

@@ -108,6 +108,13 @@ impl Joining<'_> {
         self.0.upkeep.as_ref().ok_or_else(no_issuer)?.renewer.renew().await
     }
 
+    /// Returns true if an administrator has this name. The caller must be one.
+    pub async fn has_administrator(&self, name: &str) -> Result<bool, ClientError> {
+        // The cluster does not list an administrator from the recovery key until its first renewal.
+        Ok(self.0.endpoint.identity().name == name
+            || self.holders().await?.iter().any(|(_, holder)| holder.role == Role::Admin && holder.name == name))
+    }
+
     /// Lists the keys that the cluster has certified, with their holders.
     pub async fn holders(&self) -> Result<Vec<(KeyId, KeyHolder)>, ClientError> {
         let mut holders: Vec<(KeyId, KeyHolder)> = Vec::new();

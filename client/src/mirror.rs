@@ -21,13 +21,13 @@ use crate::joining::Joining;
 use crate::report::mirror_name;
 use crate::snapshot::Snapshots;
 use crate::tree::Tree;
-use dfs_core::id::Role;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
+use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ChangeMirror, Difference, FileTarget, KeyHolder, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
-    MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole,
-    TargetRole, UserSettings,
+    ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
+    MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor,
+    SnapshotRefusal, SourceRole, TargetRole, UserSettings,
 };
 
 /// What the names of the users of targets begin with.
@@ -111,25 +111,26 @@ impl Default for TargetOptions {
 }
 
 impl MirrorError {
+    /// Returns the error of the target's cluster, if that is the cause.
+    fn local(&self) -> Option<&ClientError> {
+        match self {
+            MirrorError::Local(error) => Some(error),
+            MirrorError::Name { cause, .. } => cause.local(),
+            _ => None,
+        }
+    }
+
     /// Returns true if the target has refused something that the goal contains, so that the same goal would fail again.
     fn is_about_goal(&self) -> bool {
-        match self {
-            MirrorError::Local(
-                ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_),
-            ) => true,
-            MirrorError::Local(error) => error.kind() == ErrorKind::Quota,
-            MirrorError::Name { cause, .. } => cause.is_about_goal(),
-            _ => false,
-        }
+        self.local().is_some_and(|error| {
+            matches!(error, ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_))
+                || error.kind() == ErrorKind::Quota
+        })
     }
 
     /// Returns the refusal of the target's cluster, if that is the cause.
     fn refusal(&self) -> Option<&MirrorRefusal> {
-        match self {
-            MirrorError::Local(ClientError::Refused(Refusal::Mirror(refusal))) => Some(refusal),
-            MirrorError::Name { cause, .. } => cause.refusal(),
-            _ => None,
-        }
+        if let ClientError::Refused(Refusal::Mirror(refusal)) = self.local()? { Some(refusal) } else { None }
     }
 }
 
@@ -184,12 +185,7 @@ impl Mirrors {
             return Err(MirrorRefusal::IsTarget.into());
         }
         // An administrator has no record of a user, but can own buckets and sessions by its name.
-        let client = &self.0.tree.client;
-        let is_admin = |holder: &KeyHolder| holder.role == Role::Admin && holder.name == user;
-        if user.starts_with(TARGET_USER_PREFIX)
-            || client.endpoint.identity().name == user
-            || Joining(client).holders().await?.iter().any(|(_, holder)| is_admin(holder))
-        {
+        if user.starts_with(TARGET_USER_PREFIX) || Joining(&self.0.tree.client).has_administrator(user).await? {
             return Err(MirrorError::OrdinaryUser(user.to_owned()));
         }
         self.set_up_user(user).await?;
@@ -229,47 +225,84 @@ impl Mirrors {
         unreachable!("a cluster has fewer users")
     }
 
-    /// Makes the directory the target of `source`, unless it is that already. It must be empty, or be unchanged since a snapshot that
-    /// both sides have; see [`TargetOptions::keep`]. Returns the user for its rounds, who can act only in this directory.
+    /// Makes the directory the target of `source`, unless it is that already. It must be absent, empty, or unchanged since a snapshot
+    /// that both sides have; see [`TargetOptions::keep`]. Returns the user for its rounds, who can act only in this directory.
     ///
     /// # Errors
     /// [`MirrorError::Diverged`] has the changes that would be lost.
     pub async fn add(&self, source: &Mirrors, options: &TargetOptions) -> Result<String, MirrorError> {
         let status = source.show().await.map_err(MirrorError::Source)?;
-        let own = self.show().await?;
-        let user = match own.target() {
-            Some(target) if target.source == status.place => target.user.clone(),
-            Some(_) => return Err(MirrorError::OtherSource),
-            None if status.has_versions && !options.accepts_versions => return Err(MirrorError::HasVersions),
-            None => {
-                // With the same user at the source, each would delete the snapshots of the other.
-                let is_twin = |other: &&MirrorStatus| other.target().is_some_and(|other| other.source == status.place);
-                if let Some(twin) = self.0.tree.mirrors().await?.iter().find(is_twin) {
-                    return Err(MirrorError::HasTarget(mirror_name(twin)));
-                }
-                let theirs = source.0.list().await.map_err(MirrorError::Source)?;
-                let common = self.0.list().await?.into_iter().rfind(|own| {
-                    matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
-                });
-                let (user, TargetOptions { pace, needs_schedule, keep, .. }) =
-                    (self.new_user().await?, options.clone());
-                let id = common.as_ref().map(|info| info.id);
-                let new =
-                    NewTarget { source: status.place, user: user.clone(), pace, needs_schedule, common: id, keep };
-                match (self.change(MirrorChange::Add(new)).await, common) {
-                    (Err(error), Some(common)) if error.refusal() == Some(&MirrorRefusal::Diverged) => {
-                        return Err(MirrorError::Diverged(self.0.diff(&common.name, None).await?));
-                    }
-                    (added, _) => added.map(|()| user)?,
-                }
+        let old_role = match self.show().await {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            own => own?.mirror.map(|mirror| mirror.role),
+        };
+        let user = match &old_role {
+            Some(MirrorRole::Target(target)) if target.source == status.place => target.user.clone(),
+            Some(MirrorRole::Target(_)) => return Err(MirrorError::OtherSource),
+            _ => {
+                self.check_new_source(&status, options.accepts_versions).await?;
+                self.become_target(source, status.place, options.clone()).await?
             }
         };
-        if let Some(MirrorRole::Source(former)) = own.mirror.map(|mirror| mirror.role) {
+        if let Some(MirrorRole::Source(former)) = old_role {
             self.revoke_readers(former).await?;
         }
         let rights = Right::List | Right::Read | Right::Write.into();
         Grants(&self.0.tree.client).grant(self.0.target(), Principal::User(user.clone()), rights).await?;
         Ok(user)
+    }
+
+    /// Checks that the directory may begin to follow a source.
+    async fn check_new_source(&self, source: &MirrorStatus, accepts_versions: bool) -> Result<(), MirrorError> {
+        if source.has_versions && !accepts_versions {
+            return Err(MirrorError::HasVersions);
+        }
+        // With the same user at the source, each would delete the snapshots of the other.
+        let is_twin = |other: &&MirrorStatus| other.target().is_some_and(|other| other.source == source.place);
+        let all = self.0.tree.mirrors().await?;
+        all.iter().find(is_twin).map_or(Ok(()), |twin| Err(MirrorError::HasTarget(mirror_name(twin))))
+    }
+
+    /// Creates the directory if necessary, and gives it the role of a target. Returns its user.
+    async fn become_target(
+        &self,
+        source: &Mirrors,
+        place: MirrorSource,
+        TargetOptions { pace, needs_schedule, keep, .. }: TargetOptions,
+    ) -> Result<String, MirrorError> {
+        let (tree, theirs) = (&self.0.tree, source.0.list().await.map_err(MirrorError::Source)?);
+        if let Some(name) = &self.0.directory
+            && tree.find(name.clone()).await?.is_none()
+        {
+            tree.make_directory(name.clone(), FileTime::from(tree.client.world.wall_clock.now())).await?;
+        }
+        let common = self.0.list().await?.into_iter().rfind(|own| {
+            matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
+        });
+        let id = common.as_ref().map(|info| info.id);
+        let new = NewTarget { source: place, user: String::new(), pace, needs_schedule, common: id, keep };
+        // No user has the empty name, and the cluster checks that last. So any other refusal leaves no user behind.
+        match (self.change(MirrorChange::Add(new.clone())).await, common) {
+            (Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))), _) => {}
+            (Err(error), Some(common)) if error.refusal() == Some(&MirrorRefusal::Diverged) => {
+                return Err(MirrorError::Diverged(self.0.diff(&common.name, None).await?));
+            }
+            (other, _) => other?,
+        }
+        let user = self.new_user().await?;
+        self.change(MirrorChange::Add(NewTarget { user: user.clone(), ..new })).await.map(|()| user)
+    }
+
+    /// Holds the checkpoint of a target, and makes its next round compare both trees. With `source`, it follows that from now on.
+    ///
+    /// # Errors
+    /// The target is paused or unconfirmed, or [`Mirrors::add`] would refuse the new source.
+    pub async fn resync(&self, source: Option<&MirrorStatus>, accepts_versions: bool) -> Result<(), MirrorError> {
+        let old = self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.runnable_target()?.source;
+        if let Some(new) = source.filter(|new| new.place != old) {
+            self.check_new_source(new, accepts_versions).await?;
+        }
+        self.change(MirrorChange::Resync(source.map_or(old, |new| new.place))).await
     }
 
     /// Makes a target writable that has the last state of its demoted source, and removes its user. With `is_forced`, the source may have

@@ -1,18 +1,24 @@
 //! Keeps the certificate and the cluster file of a client up to date, in a cluster that signs certificates.
 
 use crate::cluster::ClusterFileStore;
+use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::OwnedTask;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
 
-/// The renewal of a client's certificate. It runs until this value is dropped.
+/// How often a running client checks whether its file has the present metadata nodes.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The upkeep of one client. It runs until this value is dropped.
 pub(crate) struct Upkeep {
     endpoint: Endpoint,
     pub(crate) renewer: Arc<Renewer>,
     file: Option<ClusterFileStore>,
-    _renewing: OwnedTask<()>,
+    _task: OwnedTask<()>,
 }
 
 impl Upkeep {
@@ -22,9 +28,10 @@ impl Upkeep {
             return None;
         }
         let renewer = Arc::new(Renewer::new(endpoint, seeds.to_vec())?);
-        let renewing = renewer.clone();
-        let renewing = endpoint.world().scope.spawn(async move { renewing.keep_valid().await }).owned();
-        Some(Upkeep { endpoint: endpoint.clone(), renewer, file, _renewing: renewing })
+        let (renewing, following) = (renewer.clone(), follow_members(endpoint.clone(), file.clone()));
+        let task = async move { tokio::join!(biased; renewing.keep_valid(), following).0 };
+        let task = endpoint.world().scope.spawn(task).owned();
+        Some(Upkeep { endpoint: endpoint.clone(), renewer, file, _task: task })
     }
 
     /// Completes what is due, because a short command would end before it. Does nothing if the cluster has never responded.
@@ -34,11 +41,29 @@ impl Upkeep {
             return;
         }
         self.renewer.renew_if_due().await;
-        if let Some(file) = self.file.clone()
-            && let Ok(Err(error)) = self.endpoint.world().scope.blocking(move || file.save_members(&members)).await
-        {
-            tracing::warn!(%error, "cannot save the addresses of the metadata nodes");
+        if let Some(file) = &self.file {
+            save_members(&self.endpoint, file, members).await;
         }
+    }
+}
+
+/// Saves the addresses of the metadata nodes when they change. A mount or a mirror can outlive all that its file names, and then be killed.
+async fn follow_members(endpoint: Endpoint, file: Option<ClusterFileStore>) {
+    let (Some(file), mut saved) = (file, Vec::new()) else { return };
+    loop {
+        sleep(SAVE_INTERVAL).await;
+        let members = endpoint.members();
+        if !members.is_empty() && members != saved {
+            saved.clone_from(&members);
+            save_members(&endpoint, &file, members).await;
+        }
+    }
+}
+
+async fn save_members(endpoint: &Endpoint, file: &ClusterFileStore, members: Vec<NodeAddress>) {
+    let file = file.clone();
+    if let Ok(Err(error)) = endpoint.world().scope.blocking(move || file.save_members(&members)).await {
+        tracing::warn!(%error, "cannot save the addresses of the metadata nodes");
     }
 }
 

@@ -204,7 +204,7 @@ impl MachineDirectory {
     /// Removes the files of a machine that has left its cluster. Data stays.
     pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
         self.remove(FILE)?;
-        self.mirrors().into_iter().try_for_each(|root| self.forget_mirror(root))?;
+        self.mirror_files()?.iter().try_for_each(|name| self.remove(name))?;
         file.nodes.iter().try_for_each(|node| self.remove_identity(node.name))?;
         self.remove_identity(HOST).and_then(|()| self.remove("ca.pem"))
     }

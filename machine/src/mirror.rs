@@ -13,8 +13,7 @@ use dfs_client::{
     Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner, Mirrors,
     RoundProgress, TargetOptions,
 };
-use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{InvitedRole, MirrorChange, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
+use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -46,14 +45,21 @@ pub struct InvitedSource {
 
 impl MachineDirectory {
     /// Returns the directories whose mirrors this machine can run.
-    pub(crate) fn mirrors(&self) -> Vec<InodeId> {
+    pub(crate) fn mirrors(&self) -> Result<Vec<InodeId>, Failure> {
         self.mirrors_with(TARGET)
     }
 
     /// Returns the directories for which this machine has the client file of one side.
-    fn mirrors_with(&self, side: &str) -> Vec<InodeId> {
-        let root = |name: &str| name.strip_prefix("mirror-")?.strip_suffix(side)?.parse().ok().map(InodeId);
-        self.system.list(self.root()).unwrap_or_default().iter().filter_map(|name| root(name.to_str()?)).collect()
+    fn mirrors_with(&self, side: &str) -> Result<Vec<InodeId>, Failure> {
+        let root = |name: &String| name.strip_prefix("mirror-")?.strip_suffix(side)?.parse().ok().map(InodeId);
+        Ok(self.mirror_files()?.iter().filter_map(root).collect())
+    }
+
+    /// Returns the names of the client files of all mirrors, also of those that `mirror add` has refused.
+    pub(crate) fn mirror_files(&self) -> Result<Vec<String>, Failure> {
+        let names = self.system.list(self.root()).map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
+        let names = names.into_iter().filter_map(|name| name.into_string().ok());
+        Ok(names.filter(|name| name.starts_with("mirror-") && name.ends_with(".toml")).collect())
     }
 
     /// Deletes the client files of a mirror.
@@ -120,7 +126,7 @@ impl<'m> MachineMirror<'m> {
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
         // With a key that this machine has already, a used invitation works again.
         let mut known =
-            self.machine.mirrors_with(SOURCE).into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
+            self.machine.mirrors_with(SOURCE)?.into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
         if let Some(known) = known.find(|known| matches!(earlier_key(known, invitation), Ok(Some(_)))) {
             std::fs::copy(&known, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
         }
@@ -147,16 +153,6 @@ impl<'m> MachineMirror<'m> {
 
     /// Makes the directory the target of `source`, and creates it if necessary. Gives this machine the keys, also if it is a target already.
     pub async fn add(&self, source: InvitedSource, options: &TargetOptions) -> Result<(), MirrorError> {
-        if source.status.has_versions
-            && !options.accepts_versions
-            && !self.mirrors().show().await.is_ok_and(|it| it.target().is_some())
-        {
-            return Err(MirrorError::HasVersions);
-        } else if let Some(name) = &self.directory
-            && self.admin.tree().find(name.clone()).await?.is_none()
-        {
-            self.admin.tree().make_directory(name.clone(), FileTime::from(self.world.wall_clock.now())).await?;
-        }
         let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
         self.mirrors().add(&source.client.mirrors(name), options).await?;
         self.keep_keys(source).await.map_err(MirrorError::Failed)
@@ -164,20 +160,10 @@ impl<'m> MachineMirror<'m> {
 
     /// Makes the next round compare both trees, with a new source if there is one.
     pub async fn resync(&self, source: Option<InvitedSource>, accepts_versions: bool) -> Result<(), Failure> {
-        let status = self.mirrors().show().await?;
-        let old = status.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?;
-        if status.mirror.as_ref().is_some_and(|mirror| mirror.is_unconfirmed) {
-            return Err(MirrorError::from(MirrorRefusal::Unconfirmed).into());
-        } else if old.is_paused {
-            return Err(MirrorError::from(MirrorRefusal::Paused).into());
-        } else if source.as_ref().is_some_and(|it| it.status.has_versions && it.status.place != old.source)
-            && !accepts_versions
-        {
-            return Err(MirrorError::HasVersions.into());
-        } else if source.is_none() {
-            self.source_file(&status)?;
+        if source.is_none() {
+            self.source_file(&self.mirrors().show().await?)?;
         }
-        self.mirrors().change(MirrorChange::Resync(source.as_ref().map_or(old.source, |it| it.status.place))).await?;
+        self.mirrors().resync(source.as_ref().map(|it| &it.status), accepts_versions).await?;
         match source {
             Some(source) => self.keep_keys(source).await,
             None => Ok(()),

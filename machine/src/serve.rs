@@ -62,15 +62,15 @@ pub async fn serve(
     let mut link = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
     let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
-    children.follow(&file.nodes, &directory.mirrors());
+    children.follow(&file.nodes, &directory.mirrors()?);
     let down = watch::Sender::new(children.down());
     notifier.send("READY=1");
     let supervise = async {
         loop {
             sleep(TICK).await;
-            match directory.find() {
-                Ok(Some(new)) if new.is_same_host(&file) => {
-                    children.follow(&new.nodes, &directory.mirrors());
+            match directory.find().and_then(|new| new.map(|new| Ok((new, directory.mirrors()?))).transpose()) {
+                Ok(Some((new, mirrors))) if new.is_same_host(&file) => {
+                    children.follow(&new.nodes, &mirrors);
                     present.send_if_modified(|old| std::mem::replace(old, new).nodes != old.nodes);
                 }
                 // systemd restarts a service that fails.

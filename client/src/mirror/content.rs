@@ -5,7 +5,7 @@
 
 use super::MirrorError;
 use super::equality::FilePair;
-use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
+use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk, WantedFile};
 use crate::download::{DownloadRequest, FileReader, FileRevision};
 use crate::error::ClientError;
 use crate::source::ReaderSource;
@@ -35,12 +35,12 @@ impl Walk<'_> {
     pub(super) async fn place_file(
         &self,
         path: &FilePath,
-        wanted: &FileInfo,
+        wanted: WantedFile<'_>,
         known: Option<KnownFile>,
         live: Option<FileInfo>,
     ) -> Result<(), MirrorError> {
-        let lock = &self.linked[wanted.inode.0 as usize % self.linked.len()];
-        let _linked = if wanted.links > 1 { Some(lock.lock().await) } else { None };
+        let lock = &self.linked[wanted.info.inode.0 as usize % self.linked.len()];
+        let _linked = if wanted.info.links > 1 { Some(lock.lock().await) } else { None };
         let (file, has_name) = match (known, live) {
             (Some(known), live) => (self.update(wanted, &known).await?, live.is_some()),
             (None, Some(live)) => return self.set_facts(&live, wanted).await,
@@ -53,12 +53,12 @@ impl Walk<'_> {
     }
 
     /// Makes a file that was there before the round the copy of `wanted`. Returns false if it has other bytes, or either has hard links.
-    pub(super) async fn adopt(&self, live: &FileInfo, wanted: &FileInfo) -> Result<bool, MirrorError> {
+    pub(super) async fn adopt(&self, live: &FileInfo, wanted: WantedFile<'_>) -> Result<bool, MirrorError> {
         let shape = |file: &FileInfo| (file.links, file.size, file.attributes.file_type);
-        if shape(live) != shape(wanted) || live.links > 1 {
+        if shape(live) != shape(wanted.info) || live.links > 1 {
             return Ok(false);
         }
-        let pair = FilePair { trees: [&self.source, &self.target], files: [wanted, live], memory: &self.memory };
+        let pair = FilePair { trees: [&self.source, &self.target], files: [wanted.info, live], memory: &self.memory };
         let is_equal = pair.has_equal_content().await?;
         if is_equal {
             self.write_facts(live.inode, wanted).await?;
@@ -67,15 +67,14 @@ impl Walk<'_> {
     }
 
     /// Changes the copy of a known file in place, so that all its names show the change.
-    async fn update(&self, wanted: &FileInfo, known: &KnownFile) -> Result<InodeId, MirrorError> {
+    async fn update(&self, wanted: WantedFile<'_>, known: &KnownFile) -> Result<InodeId, MirrorError> {
         let live = self.target.stat(FileTarget::Inode(known.copy.inode.original())).await?;
-        let traced = self.source.trace(wanted.revision()).await.map_err(MirrorError::Source)?;
-        let has_bytes = traced.and_then(|traced| traced.commit) == known.commit;
+        let has_bytes = wanted.traced.and_then(|traced| traced.commit) == known.commit;
         // A program can write to a file and then restore its time.
-        let shows_end = has_bytes || wanted.attributes.modified != known.copy.attributes.modified;
-        if !shows_end || !has_facts(&live, wanted) {
+        let shows_end = has_bytes || wanted.info.attributes.modified != known.copy.attributes.modified;
+        if !shows_end || !has_facts(&live, wanted.info) {
             if !has_bytes {
-                self.write_rest(live.inode, wanted, Some(known), 0).await?;
+                self.write_rest(live.inode, wanted.info, Some(known), 0).await?;
             }
             self.write_facts(live.inode, wanted).await?;
         }
@@ -83,23 +82,23 @@ impl Walk<'_> {
     }
 
     /// Creates a file, or finishes it. Also returns true if it has the name `path`.
-    async fn create(&self, path: &FilePath, wanted: &FileInfo) -> Result<(InodeId, bool), MirrorError> {
-        let (first, name) = (self.piece(wanted, None, 0).await?, format!("new-{}", wanted.inode.0));
-        let is_direct = wanted.links == 1 && first.end == wanted.size;
+    async fn create(&self, path: &FilePath, wanted: WantedFile<'_>) -> Result<(InodeId, bool), MirrorError> {
+        let (first, name) = (self.piece(wanted.info, None, 0).await?, format!("new-{}", wanted.info.inode.0));
+        let is_direct = wanted.info.links == 1 && first.end == wanted.info.size;
         let begun = if is_direct { None } else { self.find_in_work(&name).await? };
         let file = match begun {
             Some(file) => file,
             None => {
                 let path = if is_direct { path.clone() } else { self.in_work(name).await? };
-                let modified = FileTime(wanted.attributes.modified.0 ^ 1);
-                let target = CommitTarget::Path(path, FileAttributes { modified, ..wanted.attributes }.into());
-                let whole = Commit::whole(target, Expect::Absent, wanted.size);
-                self.commit(wanted, Commit { ranges: first.ranges, ..whole }).await?
+                let modified = FileTime(wanted.info.attributes.modified.0 ^ 1);
+                let target = CommitTarget::Path(path, FileAttributes { modified, ..wanted.info.attributes }.into());
+                let whole = Commit::whole(target, Expect::Absent, wanted.info.size);
+                self.commit(wanted.info, Commit { ranges: first.ranges, ..whole }).await?
             }
         };
-        if !has_facts(&file, wanted) {
-            if first.end < wanted.size {
-                self.write_rest(file.inode, wanted, None, first.end).await?;
+        if !has_facts(&file, wanted.info) {
+            if first.end < wanted.info.size {
+                self.write_rest(file.inode, wanted.info, None, first.end).await?;
             }
             self.write_facts(file.inode, wanted).await?;
         }
@@ -175,14 +174,13 @@ impl Walk<'_> {
         Ok(committed.file)
     }
 
-    async fn set_facts(&self, live: &FileInfo, wanted: &FileInfo) -> Result<(), MirrorError> {
-        if has_facts(live, wanted) { Ok(()) } else { self.write_facts(live.inode, wanted).await }
+    async fn set_facts(&self, live: &FileInfo, wanted: WantedFile<'_>) -> Result<(), MirrorError> {
+        if has_facts(live, wanted.info) { Ok(()) } else { self.write_facts(live.inode, wanted).await }
     }
 
-    async fn write_facts(&self, inode: InodeId, wanted: &FileInfo) -> Result<(), MirrorError> {
-        let digests =
-            self.source.trace(wanted.revision()).await.map_err(MirrorError::Source)?.and_then(|it| it.digests);
-        let (attributes, extended) = (wanted.attributes, wanted.extended.clone());
+    async fn write_facts(&self, inode: InodeId, wanted: WantedFile<'_>) -> Result<(), MirrorError> {
+        let digests = wanted.traced.and_then(|traced| traced.digests.clone());
+        let (attributes, extended) = (wanted.info.attributes, wanted.info.extended.clone());
         Ok(self
             .target
             .set_mirrored_facts(SetMirroredFacts { inode, attributes, extended, digests, is_kept: true })

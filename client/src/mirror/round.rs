@@ -13,8 +13,8 @@ use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
 use dfs_core::mirror::ChangedNames;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, MirrorGoal, MirrorRefusal, RoundStep, SnapshotAction,
-    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, MirrorGoal, MirrorRefusal, RoundStart, RoundStep,
+    SnapshotAction, SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -128,28 +128,21 @@ impl Mirrors {
         progress: &RoundProgress,
     ) -> Result<MirrorGoal, MirrorError> {
         let status = self.show().await?;
-        let mirror = status.mirror.ok_or(MirrorRefusal::NotTarget)?;
-        let mut role = mirror.target().cloned().ok_or(MirrorRefusal::NotTarget)?;
-        if mirror.is_unconfirmed || role.is_paused {
-            return Err(if mirror.is_unconfirmed { MirrorRefusal::Unconfirmed } else { MirrorRefusal::Paused }.into());
-        }
+        let role = status.mirror.as_ref().ok_or(MirrorRefusal::NotTarget)?.runnable_target()?;
         let author = SnapshotAuthor::Mirror(source.identity().name.clone());
         let root = SourceRoot { tree: source.tree(), directory: FileTarget::Inode(role.source.root), author };
-        let all = source_snapshots(source, &role).await?;
+        let all = source_snapshots(source, role).await?;
         let base = role.base().map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
-        let open = role.round.as_ref().and_then(|round| with_id(&all, round.goal.id));
-        let has_lost_goal = role.round.is_some() && open.is_none();
-        if role.is_restoring() || has_lost_goal && base.is_some() {
-            self.restore().await?;
-            role.round = None;
-        }
-        // Without a base, a round can get another goal: it compares what it finds in the tree.
-        let open = open.filter(|_| role.round.is_some());
-        role.round.take_if(|_| has_lost_goal);
-        let first = base.as_ref().or(open.as_ref()).map_or(CommitNumber::NOW, |info| info.number);
+        let open = match role.next_start(|id| with_id(&all, id).is_some()) {
+            RoundStart::Resume(goal) => Some(goal),
+            RoundStart::Restore => self.restore().await.map(|()| None)?,
+            RoundStart::Fresh => None,
+        };
+        let oldest_needed = base.clone().or_else(|| with_id(&all, open?.id));
+        let first = oldest_needed.map_or(CommitNumber::NOW, |info| info.number);
         let own = root.release_before(all, first).await?;
-        let goal = match &role.round {
-            Some(round) => round.goal,
+        let goal = match open {
+            Some(goal) => goal,
             None => root.next_goal(&own, first).await?,
         };
         let all = root.snapshots().await?;
@@ -202,8 +195,8 @@ impl Mirrors {
     pub(super) async fn give_up_goal(&self, source: &Client) -> Result<(), MirrorError> {
         let role = self.role().await?;
         let (all, directory) = (source_snapshots(source, &role).await?, FileTarget::Inode(role.source.root));
-        let open = role.round.as_ref().filter(|_| !role.is_restoring());
-        let Some(goal) = open.and_then(|round| with_id(&all, round.goal.id)) else { return Ok(()) };
+        let RoundStart::Resume(goal) = role.next_start(|id| with_id(&all, id).is_some()) else { return Ok(()) };
+        let goal = with_id(&all, goal.id).ok_or(MirrorRefusal::Superseded)?;
         let changes =
             source.tree().differences(&directory, (&goal.name, None), 0).await.map_err(MirrorError::Source)?;
         if changes.is_some_and(|changes| changes.is_empty()) {

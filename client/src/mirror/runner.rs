@@ -33,6 +33,8 @@ const VERIFICATION_RETRY: Duration = Duration::from_secs(3600);
 const RECOVERED_AFTER: Duration = Duration::from_secs(120);
 /// The smallest and the largest number of failed tries between two changes of a goal that the target refuses.
 const GIVE_UP_TRIES: (u32, u32) = (4, 64);
+/// If more tries in a row end with a conflict, the mirror reports that as a failure.
+const CONFLICTS_MAX: u32 = 5;
 /// How often a command begins its work again, because the service had not stopped its own yet.
 const TAKE_OVER_TRIES: u32 = 3;
 
@@ -129,7 +131,7 @@ impl<'r> MirrorRunner<'r> {
             retry.failures += 1;
             let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
             retry.round_due = Instant::now() + pause;
-            self.activity.failure = failure_of(error).or(self.activity.failure.take());
+            self.activity.failure = failure_of(error, retry.failures).or(self.activity.failure.take());
             return;
         }
         retry.failures = 0;
@@ -145,7 +147,7 @@ impl<'r> MirrorRunner<'r> {
                 tracing::error!(%name, %difference, "the mirror differs from its source");
             }
             retry.verification_due = Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
-            retry.verification_failure = outcome.err().and_then(failure_of);
+            retry.verification_failure = outcome.err().and_then(|error| failure_of(error, 1));
         }
         self.activity.failure.clone_from(&retry.verification_failure);
     }
@@ -230,8 +232,7 @@ impl<'r> MirrorRunner<'r> {
     /// Returns the state of the target if this process should run it now.
     fn runnable<'s>(&self, status: &'s MirrorStatus) -> Option<&'s TargetRole> {
         let is_own = status.activity.as_ref()?.runner == self.activity.runner;
-        let is_unconfirmed = status.mirror.as_ref()?.is_unconfirmed;
-        status.target().filter(|target| is_own && !is_unconfirmed && !target.is_paused)
+        status.mirror.as_ref()?.runnable_target().ok().filter(|_| is_own)
     }
 
     async fn report(&self, claim: RunnerClaim, work: Option<MirrorWork>) -> Result<MirrorStatus, ClientError> {
@@ -257,9 +258,9 @@ fn is_conflict(error: &MirrorError) -> bool {
     matches!(error.refusal(), Some(Superseded | ReadOnly | RoundOpen))
 }
 
-/// Logs an error, and returns it in words. A conflict is no failure of the mirror.
-fn failure_of(error: MirrorError) -> Option<MirrorFailure> {
-    if is_conflict(&error) || error.refusal() == Some(&MirrorRefusal::Paused) {
+/// Logs the error that has ended so many tries in a row, and returns it in words. A pause or a few conflicts are no failure.
+fn failure_of(error: MirrorError, tries: u32) -> Option<MirrorFailure> {
+    if is_conflict(&error) && tries <= CONFLICTS_MAX || error.refusal() == Some(&MirrorRefusal::Paused) {
         tracing::info!(%error, "the work was stopped");
         return None;
     }

@@ -84,6 +84,14 @@ enum Step {
 
 type Steps = Vec<(Arc<PlacedDirectory>, Step)>;
 
+/// A file of the goal.
+#[derive(Clone, Copy)]
+pub(super) struct WantedFile<'f> {
+    pub info: &'f FileInfo,
+    /// Its last commit and its digests.
+    pub traced: Option<&'f TracedInode>,
+}
+
 /// A file of the base.
 pub(super) struct KnownFile {
     /// Its revision there.
@@ -221,15 +229,16 @@ impl<'p> Walk<'p> {
         let (below, path) =
             (NameBytes::concat(&[&directory.path, &name.prefix()]), FilePath::in_directory(directory.live, name));
         let live = if directory.is_new { None } else { self.target.find(FileTarget::Path(path.clone())).await? };
-        let known = match &wanted {
-            Some(wanted) => self.known(wanted).await?,
-            None => None,
+        let (known, traced) = match &wanted {
+            Some(wanted) => tokio::try_join!(biased; self.known(wanted), self.traced(wanted))?,
+            None => (None, None),
         };
         let is_right = match (&live, &wanted, &known) {
             (None, ..) | (_, None, _) => false,
             (Some(live), _, Some((copy, _))) => live.inode() == copy.inode().original(),
             (Some(ListEntry::File(live)), Some(ListEntry::File(wanted)), None) if self.base.is_none() => {
-                live.commit >= self.first_commit || self.adopt(live, wanted).await?
+                live.commit >= self.first_commit
+                    || self.adopt(live, WantedFile { info: wanted, traced: traced.as_ref() }).await?
             }
             // An earlier run of this round has created what the checkpoint lacks.
             (Some(live), Some(wanted), None) => {
@@ -246,7 +255,8 @@ impl<'p> Walk<'p> {
                 let in_base =
                     Revision { inode: wanted.inode, commit: self.base.map_or(wanted.commit, |[base, _]| base) };
                 let known = known.and_then(|(copy, commit)| Some(KnownFile { in_base, commit, copy: file_of(copy)? }));
-                self.place_file(&path, &wanted, known, live.and_then(file_of)).await.map(|()| Vec::new())
+                let wanted = WantedFile { info: &wanted, traced: traced.as_ref() };
+                self.place_file(&path, wanted, known, live.and_then(file_of)).await.map(|()| Vec::new())
             }
             Some(ListEntry::Directory(wanted)) => {
                 let (live, is_new) = match (live, known) {
@@ -268,6 +278,12 @@ impl<'p> Walk<'p> {
     /// Returns what the goal has under a name in a directory, or that directory itself.
     async fn wanted(&self, start: Revision, name: Option<FileName>) -> Result<Option<ListEntry>, MirrorError> {
         Ok(self.source.open_in_snapshot(&OpenInSnapshot { start, name }).await.map_err(MirrorError::Source)?.entry)
+    }
+
+    /// Returns the facts of a file in the goal that its entry lacks.
+    async fn traced(&self, wanted: &ListEntry) -> Result<Option<TracedInode>, MirrorError> {
+        let ListEntry::File(file) = wanted else { return Ok(None) };
+        self.source.trace(file.revision()).await.map_err(MirrorError::Source)
     }
 
     /// Returns the copy of a known inode in the checkpoint, and its last commit in the base.

@@ -22,7 +22,8 @@ fn variants<T: Serialize + DeserializeOwned>() -> Vec<T> {
 
 fn all_problems() -> Vec<Problem> {
     let faults = variants::<MemberFault>().into_iter().map(|fault| Problem::MetadataNodeFaulty(NodeId(1), fault));
-    variants::<Problem>().into_iter().chain(faults).collect()
+    let mirrors = variants::<MirrorFault>().into_iter().map(|fault| Problem::MirrorFaulty(InodeId::ROOT, fault));
+    variants::<Problem>().into_iter().chain(faults).chain(mirrors).collect()
 }
 
 fn document(name: &str) -> String {

@@ -116,6 +116,17 @@ pub struct MirrorRound {
     pub overdrawn: BTreeSet<InodeId>,
 }
 
+/// How the next round of a target starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoundStart {
+    /// It finishes the open round, which has this goal.
+    Resume(MirrorGoal),
+    /// It restores the checkpoint first, and then takes a new goal.
+    Restore,
+    /// It takes a new goal.
+    Fresh,
+}
+
 /// A complete round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorCheckpoint {
@@ -281,6 +292,18 @@ impl Mirror {
         if let MirrorRole::Target(target) = &self.role { Some(target) } else { None }
     }
 
+    /// Returns its state if it is a target that may run rounds.
+    ///
+    /// # Errors
+    /// Says why it may not.
+    pub fn runnable_target(&self) -> Result<&TargetRole, MirrorRefusal> {
+        match self.target().ok_or(MirrorRefusal::NotTarget)? {
+            _ if self.is_unconfirmed => Err(MirrorRefusal::Unconfirmed),
+            target if target.is_paused => Err(MirrorRefusal::Paused),
+            target => Ok(target),
+        }
+    }
+
     /// Returns the session that can change it although it is read-only.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
@@ -336,6 +359,19 @@ impl TargetRole {
     #[must_use]
     pub fn lag(&self, now: ClusterTime) -> Duration {
         now.since(self.checkpoint.map_or(self.added, |checkpoint| checkpoint.began))
+    }
+
+    /// Decides how the next round starts. `source_has` tells whether the source still has a snapshot.
+    #[must_use]
+    pub fn next_start(&self, source_has: impl Fn(SnapshotId) -> bool) -> RoundStart {
+        match &self.round {
+            None => RoundStart::Fresh,
+            Some(_) if self.is_restoring() => RoundStart::Restore,
+            Some(round) if source_has(round.goal.id) => RoundStart::Resume(round.goal),
+            Some(_) if self.base().is_some() => RoundStart::Restore,
+            // Without a base, a round compares what it finds in the tree, so it can get another goal.
+            Some(_) => RoundStart::Fresh,
+        }
     }
 
     /// Returns true if the open round restores the checkpoint.

@@ -10,10 +10,11 @@ use dfs_client::{
     Client, ClientError, ClientSettings, ComparedBytes, FileName, MirrorError, Mirrors, RoundProgress, TargetOptions,
 };
 use dfs_core::health::ProblemKind;
+use dfs_core::id::Revision;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, MirrorChange, Once, RequestKey, RoundStep,
-    SetMirroredFacts, SnapshotAction, SnapshotInfo,
+    SetMirroredFacts, SnapshotAction, SnapshotInfo, TraceInode,
 };
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -22,14 +23,24 @@ use tokio::time::{sleep, timeout};
 const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
 /// Name of the promise that a site takes no writes after a demotion or a recovery.
 const ONE_SITE_WRITES: &str = "one-site-writes";
+/// What can happen between two periods. Each entry is equally likely.
+const OPERATIONS: [&str; 10] = [
+    "switch",
+    "switch",
+    "disaster",
+    "disaster",
+    "lost-goal",
+    "lost-base",
+    "unreadable",
+    "recovery",
+    "old-role",
+    "verify",
+];
 
 impl MirrorLife<'_> {
     /// Does one random thing, while no service runs.
     pub(super) async fn operate(&mut self) -> Verdict {
-        let choice = self.random.index(9);
-        let what =
-            ["switch", "switch", "disaster", "disaster", "lost-goal", "lost-base", "recovery", "old-role", "verify"]
-                [choice];
+        let what = OPERATIONS[self.random.index(OPERATIONS.len())];
         self.direction.source.shared.trace.record("operator", format_args!("{what}"));
         self.direction.source.shared.tally.operation(what, "done");
         match what {
@@ -40,6 +51,7 @@ impl MirrorLife<'_> {
             "disaster" => self.survive_disaster().await,
             "lost-goal" => self.lose_goal().await,
             "lost-base" => self.lose_base().await,
+            "unreadable" => self.fail_one_file().await,
             "recovery" => self.recover_site().await,
             "old-role" => self.recover_old_role().await,
             _ => self.verify().await,
@@ -151,6 +163,26 @@ impl MirrorLife<'_> {
         self.resync_if_needed().await
     }
 
+    /// Cuts the target off from the storage nodes of the source. The round must stay open, and the status must name the file.
+    async fn fail_one_file(&mut self) -> Verdict {
+        self.catch_up().await?;
+        let (Direction { source, target, .. }, cluster) = (&self.direction, &self.clusters[0]);
+        for (user, node) in
+            target.users.iter().flat_map(|user| cluster.cluster.storage.iter().map(move |it| (user, it)))
+        {
+            cluster.network.cut(user.address(), node.machine().address());
+        }
+        tree::put(source.admin(), "unreadable", vec![1; 100].into()).await?;
+        self.serve_until_problem(ProblemKind::MirrorFails).await?;
+        let failure = target.mirrors().show().await?.activity.and_then(|activity| activity.failure);
+        if !failure.as_ref().is_some_and(|failure| failure.message.contains("cannot mirror unreadable")) {
+            return Err(Failure::correctness(SHOWS_FAULTS, format!("the file is not named: {failure:?}")).into());
+        }
+        self.clusters[0].recover_all().await?;
+        site::connect([source, target], &self.clusters[0], self.link);
+        self.catch_up().await
+    }
+
     /// If the sites have no snapshot in common, the mirror must stop and say so. Then it must catch up after a resync.
     async fn resync_if_needed(&mut self) -> Verdict {
         let (Direction { source, target, .. }, role) = (&self.direction, self.direction.target.role().await?);
@@ -220,7 +252,7 @@ impl MirrorLife<'_> {
         self.catch_up().await
     }
 
-    /// Replaces the bytes of a copy by zeros in a round, as a bug would. Its size and its attributes stay.
+    /// Replaces the bytes of a copy by zeros in a round, as a bug would. Its size, its attributes and its digests stay.
     async fn spoil_copy(&self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
         tree::put(source.admin(), "spoiled", vec![1; 100].into()).await?;
@@ -233,7 +265,10 @@ impl MirrorLife<'_> {
         let zeros =
             Commit { ranges: Vec::new(), ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, file.size) };
         let FileInfo { inode, attributes, extended, .. } = file;
-        let facts = SetMirroredFacts { inode, attributes, extended, digests: None, is_kept: true };
+        let commit = target.role().await?.checkpoint.ok_or("there is no checkpoint")?.number;
+        let traced = user.ask(&TraceInode { revision: Revision { inode, commit } }).await.map_err(|it| it.error)?;
+        let digests = traced.and_then(|traced| traced.digests);
+        let facts = SetMirroredFacts { inode, attributes, extended, digests, is_kept: true };
         user.ask(&Once { key: key().await?, request: step(RoundStep::Restore) }).await.map_err(|it| it.error)?;
         user.ask(&Once { key: key().await?, request: zeros }).await.map_err(|it| it.error)?;
         user.ask(&Once { key: key().await?, request: facts }).await.map_err(|it| it.error)?;

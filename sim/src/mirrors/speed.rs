@@ -7,7 +7,7 @@ use crate::network::Link;
 use crate::scenario::alive_tasks;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
-use dfs_client::{ClientSettings, FileName, RoundLimits, RoundProgress, TargetOptions, UploadRequest};
+use dfs_client::{ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions, UploadRequest};
 use dfs_core::time::FileTime;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::sync::atomic::Ordering;
@@ -19,6 +19,7 @@ const IS_FAST: &str = "mirrors-are-fast";
 const MIB_PER_SECOND_MIN: f64 = 100.0;
 const FILES_PER_SECOND_MIN: f64 = 500.0;
 const SMALL_FILES: u64 = 4000;
+const LAG_MAX: Duration = Duration::from_secs(120);
 
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let (before, limits) = (alive_tasks(), RoundLimits::default());
@@ -33,15 +34,16 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     let request = UploadRequest::new(FileName::new(format!("{ROOT}/large"))?, FileTime(1));
     source.admin().upload(Content::new(1, 2 * limits.piece_bytes).source(), request).await?;
-    // The second piece is timed, from the commit of the first one on. The windows have grown by then.
-    let second_piece = async {
-        while progress.bytes.load(Ordering::Relaxed) == 0 {
+    // The time from one commit to the next is that of each further piece of a larger file.
+    let committed = async |pieces| {
+        while progress.bytes.load(Ordering::Relaxed) < pieces * limits.piece_bytes {
             sleep(Duration::from_millis(1)).await;
         }
         Ok(Instant::now())
     };
-    let (_, began) = tokio::try_join!(biased; Box::pin(mirrors.run_round(&remote, limits, &progress)), second_piece)?;
-    let mib_per_second = (limits.piece_bytes >> 20) as f64 / began.elapsed().as_secs_f64();
+    let round = Box::pin(mirrors.run_round(&remote, limits, &progress));
+    let (_, first, second) = tokio::try_join!(biased; round, committed(1), committed(2))?;
+    let mib_per_second = (limits.piece_bytes >> 20) as f64 / (second - first).as_secs_f64();
 
     let put =
         async |number| tree::put(source.admin(), &format!("{}/{number}", number % 40), vec![1; 4096].into()).await;
@@ -50,11 +52,36 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     Box::pin(mirrors.run_round(&remote, limits, &progress)).await?;
     let files_per_second = SMALL_FILES as f64 / began.elapsed().as_secs_f64();
 
-    let figures = format!("{mib_per_second:.0} MiB/s, and {files_per_second:.0} small files a second");
+    let lag = Box::pin(longest_lag(&direction)).await?;
+
+    let figures = format!("{mib_per_second:.0} MiB/s, {files_per_second:.0} small files a second, a lag of {lag:.0?}");
     world.trace().record("measured", format_args!("{figures}"));
-    world.tally().checked(IS_FAST, 2);
-    if mib_per_second < MIB_PER_SECOND_MIN || files_per_second < FILES_PER_SECOND_MIN {
+    world.tally().checked(IS_FAST, 3);
+    if mib_per_second < MIB_PER_SECOND_MIN || files_per_second < FILES_PER_SECOND_MIN || lag > LAG_MAX {
         return Err(AnyError::from(Failure::liveness(IS_FAST, figures)));
     }
     site::end([source, target], [one, other], before).await
+}
+
+/// Runs the service for four minutes, while the source gets ten files a second. Returns the longest lag that the target has shown.
+async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
+    let mut longest = Duration::ZERO;
+    let write = async {
+        for number in 0..2400 {
+            let (name, pause) = (format!("steady/{number}"), sleep(Duration::from_millis(100)));
+            tree::put(direction.source.admin(), &name, vec![1; 4096].into()).await?;
+            if number % 10 == 0 {
+                longest = longest.max(direction.target.mirrors().show().await?.lag().ok_or("there is no target")?);
+            }
+            pause.await;
+        }
+        Ok(())
+    };
+    let (client, connect) = (direction.target_client(1)?, |settings| direction.source_client(1, settings));
+    tokio::select! {
+        biased;
+        written = write => written,
+        () = Box::pin(MirrorRunner::new(&client, direction.target.root, "first", &connect).run()) => Verdict::Err("the service has ended".into()),
+    }?;
+    Ok(longest)
 }

@@ -38,6 +38,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     second.put("projects/own", b"own");
     let add = format!("mirror add projects --from {invitation} --every 1s");
     run(&second, &add).fails(6, "--keep NAME");
+    assert!(!run(&second, "users list").succeeds().stdout.contains("mirror-"));
     assert!(run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users"));
     wait_for_file(&second, "a");
     assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
@@ -47,6 +48,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, "mirror verify projects --all").succeeds();
     run(&second, &format!("mirror add twin --from {invitation}"))
         .fails(6, "projects is a mirror of that source already");
+    run(&second, "stat twin").fails(3, "no such");
 
     second.launcher(&["down"]).succeeds();
     first.put("projects/b", &bytes(1000, 2));

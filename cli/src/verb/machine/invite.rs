@@ -10,7 +10,6 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::{Client, ClientError, FileName};
-use dfs_core::id::Role;
 use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
@@ -150,7 +149,7 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
 pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duration) -> Result<(), Failure> {
     let invitation = client.joining().invite(role, uses, time).await?;
     if let InvitedRole::User(name) = &invitation.role
-        && is_administrator(client, name).await?
+        && client.joining().has_administrator(name).await?
     {
         note(format_args!(
             "warning: an administrator is called {name} too, and `dfs-cli users remove {name}` locks out both"
@@ -167,13 +166,6 @@ pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duratio
         span(time)
     ));
     Ok(())
-}
-
-async fn is_administrator(client: &Client, name: &str) -> Result<bool, Failure> {
-    // The cluster does not list an administrator from the recovery key until its first renewal.
-    let holders = client.joining().holders().await?;
-    Ok(client.identity().name == name
-        || holders.iter().any(|(_, holder)| holder.role == Role::Admin && holder.name == name))
 }
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {

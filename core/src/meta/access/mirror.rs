@@ -5,10 +5,10 @@ use crate::id::InodeId;
 use crate::meta::cluster::query;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
-use crate::meta::inode::{bucket, fence, inodes, mark, quota};
+use crate::meta::inode::{bucket, mark, quota};
 use crate::meta::snapshot::root;
 use crate::meta::state::{ROOTS, SNAPSHOTS};
-use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::object;
 use crate::model::{FileTarget, MirrorRefusal, MirrorSource, Right};
 use crate::refusal::Refusal;
@@ -65,18 +65,6 @@ impl Access<'_> {
             self.require_admin()?;
         }
         Ok(status)
-    }
-
-    /// Returns true if a file or directory is in a read-only root, or would be.
-    pub(super) fn is_read_only(&self, target: &FileTarget) -> Result<bool, StateError> {
-        if *query::counters(self.view)?.mirrors == 0 {
-            return Ok(false);
-        }
-        let id = self.nearest_inode(target)?;
-        let Some(record) = inodes::get(self.view, id)?.filter(|record| record.links() > 0) else { return Ok(false) };
-        let directory =
-            if record.directory().is_some() { Some(id) } else { record.first_link().map(|it| it.directory) };
-        directory.map_or(Ok(false), |directory| fence::is_read_only(self.view, directory))
     }
 
     /// Returns where a snapshot has an inode, or `None` if it lacks it.

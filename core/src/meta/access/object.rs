@@ -1,16 +1,14 @@
 //! Answers the queries of a caller about objects, and decides who may change them. An object has the rights of its directory.
 
 use super::{Access, Permit, directory_of};
-use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
-use crate::meta::cluster::query;
 use crate::meta::commit::multipart;
-use crate::meta::inode::{bucket, description, inodes, mark};
+use crate::meta::inode::description;
 use crate::meta::object::listing;
 use crate::meta::state::{PARTS, VERSION_PARTS};
 use crate::meta::table::{MetadataError, StateError};
-use crate::meta::tree::{object, path};
-use crate::model::{BucketInfo, DeleteObjects, FileTarget, ObjectKey, Right};
+use crate::meta::tree::object;
+use crate::model::{BucketInfo, DeleteObjects, ObjectKey, Right};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts, ListVersions,
@@ -44,28 +42,6 @@ impl Access<'_> {
             }
         }
         checked
-    }
-
-    /// Returns true if a file or directory is in a bucket with versioning, or would be.
-    pub(super) fn is_sealed(&self, target: &FileTarget) -> Result<bool, StateError> {
-        if query::counters(self.view)?.versioned_buckets == 0 {
-            return Ok(false);
-        }
-        let id = self.nearest_inode(target)?;
-        let Some(record) = inodes::get(self.view, id)? else { return Ok(false) };
-        Ok(bucket::versioned_among(self.view, &mark::of_inode(self.view, id, &record)?)?.is_some())
-    }
-
-    /// Returns the inode with an id. For a path, returns the last directory on it that exists.
-    pub(super) fn nearest_inode(&self, target: &FileTarget) -> Result<InodeId, StateError> {
-        Ok(match target {
-            FileTarget::Path(path) => match path::directory_at(self.view, path.start, &path.name.prefix())? {
-                Some(directory) => directory,
-                None => path::last_directory(self.view, path)?,
-            },
-            FileTarget::Inode(id) => *id,
-            FileTarget::Revision(revision) => revision.inode,
-        })
     }
 
     /// Returns a version of an object, and the locations of its chunks if they are a single group and are asked for.

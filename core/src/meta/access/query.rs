@@ -8,14 +8,14 @@ use crate::limit::CHUNKS_PER_GROUP;
 use crate::location::Domains;
 use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
-use crate::meta::cluster::event;
+use crate::meta::cluster::{event, query};
 use crate::meta::inode::keeper::KeeperRecord;
 use crate::meta::inode::past_file;
-use crate::meta::inode::{content, inodes};
+use crate::meta::inode::{bucket, content, fence, inodes, mark};
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
-use crate::meta::tree::{attribute, replication};
+use crate::meta::tree::{attribute, path, replication};
 use crate::model::FilePath;
 use crate::model::{Event, FileInfo, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
 use crate::refusal::Refusal;
@@ -46,11 +46,34 @@ impl Access<'_> {
         // An inode that has expired is like one that never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
-        let is_sealed = !rights.is_empty() && self.is_sealed(target)?;
-        // A mount stores its writes later, so it must know now that they would be refused.
-        let is_read_only = rights.has(Right::Write) && self.is_read_only(target)?;
+        let (is_sealed, is_read_only) = self.limits_on_writes(target, rights)?;
         let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() })
+    }
+
+    /// Returns whether a file or directory is in a bucket with versioning, and whether it is in a read-only root, or would be. A mount
+    /// stores its writes later, so it must know now that they would be refused. Reads nothing in a cluster that has neither.
+    fn limits_on_writes(&self, target: &FileTarget, rights: Rights) -> Result<(bool, bool), StateError> {
+        let counters = query::counters(self.view)?;
+        let may_be_sealed = counters.versioned_buckets > 0 && !rights.is_empty();
+        let may_be_read_only = *counters.mirrors > 0 && rights.has(Right::Write);
+        if !may_be_sealed && !may_be_read_only {
+            return Ok((false, false));
+        }
+        let id = match target {
+            FileTarget::Path(path) => match path::directory_at(self.view, path.start, &path.name.prefix())? {
+                Some(directory) => directory,
+                None => path::last_directory(self.view, path)?,
+            },
+            FileTarget::Inode(id) => *id,
+            FileTarget::Revision(revision) => revision.inode,
+        };
+        let Some(record) = inodes::get(self.view, id)? else { return Ok((false, false)) };
+        let marked = mark::of_inode(self.view, id, &record)?;
+        Ok((
+            may_be_sealed && bucket::versioned_among(self.view, &marked)?.is_some(),
+            may_be_read_only && record.links() > 0 && fence::has_read_only(self.view, &marked)?,
+        ))
     }
 
     /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.

@@ -6,7 +6,7 @@
 use super::{past, quota, usage};
 use crate::id::InodeId;
 use crate::limit::OVERDRAWN_QUOTAS_MAX;
-use crate::meta::record::{InodeRecord, RootRecord};
+use crate::meta::record::{InodeRecord, MarkedDirectories, RootRecord};
 use crate::meta::state::{COUNTERS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Mirror, MirrorRefusal, MirrorRole, QuotaKind, TargetRole};
@@ -87,9 +87,14 @@ pub fn mirrors_above(view: &dyn StateReader, directory: InodeId) -> Result<Vec<(
     Ok(mirrors)
 }
 
-/// Returns true if a directory is in a read-only root.
-pub fn is_read_only(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
-    Ok(mirrors_above(view, directory)?.iter().any(|(_, mirror)| mirror.check_writable().is_err()))
+/// Returns true if one of these directories is a read-only root.
+pub fn has_read_only(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<bool, StateError> {
+    for directory in &marked.0 {
+        if ROOTS.get(view, *directory)?.and_then(|root| root.mirror).is_some_and(|it| it.check_writable().is_err()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns true if the request belongs to the round of a target that has both directories. Marks do not hinder it then.

@@ -20,9 +20,6 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
     use MirrorChange::{Add, Allow, Confirm, Demote, Pause, Promote, Remove, Resume, Resync, SetPace};
     use MirrorRole::{Source, Target};
     let root = match &request.change {
-        Allow(user) | Add(NewTarget { user, .. }) if !USERS.contains(&tx.state, user.clone())? => {
-            return Err(Refusal::UnknownUser { user: user.clone() }.into());
-        }
         SetPace(pace) | Add(NewTarget { pace, .. }) if pace.interval < MirrorPace::INTERVAL_MIN => {
             return Err(Refusal::Malformed.into());
         }
@@ -63,6 +60,12 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
             return Err(MirrorRefusal::NotTarget.into());
         }
     };
+    // This check is the last one, so a client can learn that nothing else is wrong before it adds the user.
+    if let Allow(user) | Add(NewTarget { user, .. }) = &request.change
+        && !USERS.contains(&tx.state, user.clone())?
+    {
+        return Err(Refusal::UnknownUser { user: user.clone() }.into());
+    }
     set(tx, root, role.map(|role| Mirror { role, is_unconfirmed }))?;
     catalog::record_event(tx, root, SnapshotEvent::Mirror(request.change.clone()))?;
     if matches!(request.change, Add(NewTarget { needs_schedule: true, .. }))

@@ -44,7 +44,7 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let user = || "alice".to_owned();
     let row = |machine: &Machine| machine.state.pairs[&USERS.encode(&user())].clone();
     let settings = |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
-    let (settings_before, second) = (SettingKey::SessionLeaseMs as usize + 1, vec![3, 0, 7, 0, 0, 0, 0, 0, 0]);
+    let (settings_before, second) = (SettingKey::SessionLeaseMs as usize + 1, vec![3, 0, 7, 0, 0, 0, 0, 0, 0, 0]);
     let limit = ChangeSettings { changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }] };
     let too_low = Refusal::LevelTooLow { needed: FormatLevel::TRIAL, level: FormatLevel::NEWEST };
     machine.once(AddUser { name: user(), home: None }).unwrap();
@@ -57,7 +57,7 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     assert_eq!(row(&machine), second, "no record is converted");
     machine.once(limit).unwrap();
     assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
-    assert_eq!((row(&machine), settings(&machine)), (vec![4, 0, 7, 0, 0, 0, 0, 0, 0, 50], settings_before + 1));
+    assert_eq!((row(&machine), settings(&machine)), (vec![4, 0, 7, 0, 0, 0, 0, 0, 0, 0, 50], settings_before + 1));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::id::{CommitNumber, InodeId};
 use crate::limit::{COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, MULTIPART_IDLE_DAYS};
 use crate::meta::commit::multipart;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{bucket, fence, retention};
+use crate::meta::inode::{bucket, fence, mark, retention};
 use crate::meta::object::deletion;
 use crate::meta::object::listing::VersionWalk;
 use crate::meta::record::MultipartRecord;
@@ -202,7 +202,9 @@ impl Rules {
 
     /// Returns true if a current file is to be deleted, or an older version or a delete marker is to be removed.
     fn ends_version(&self, tx: &Transaction<'_>, key: &ObjectKey, found: &FoundObject) -> Result<bool, MetadataError> {
-        if *tx.counters.mirrors > 0 && fence::is_read_only(&tx.state, path::last_directory(&tx.state, &key.path())?)? {
+        if *tx.counters.mirrors > 0
+            && fence::has_read_only(&tx.state, &mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?)?
+        {
             return Ok(false);
         }
         let mut rules = self.enabled.iter().filter(|rule| selects(&rule.filter, key, found));

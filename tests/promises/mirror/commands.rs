@@ -42,6 +42,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     assert!(run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users"));
     wait_for_file(&second, "a");
     assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
+    assert_eq!(second.json(&["stat", "projects/.snapshots/own"])["entries"], 1);
     let roots = second.json(&["snapshot", "list"]);
     assert_eq!((&roots["hourly"], &roots["daily"]), (&24.into(), &7.into()));
     run(&second, "rm projects/a").fails(6, "read-only");

@@ -11,7 +11,12 @@ use dfs_client::{Client, FileTarget};
 use dfs_core::wire::metadata::DirectoryInfo;
 
 pub async fn show(client: &Client, path: &RemotePath, info: &DirectoryInfo, as_json: bool) -> Result<(), Failure> {
-    let copies = client.tree().replication(FileTarget::Inode(info.inode)).await?.copies;
+    // A directory in a snapshot gets no new files.
+    let copies = if info.inode.is_in_snapshots() {
+        0
+    } else {
+        client.tree().replication(FileTarget::Inode(info.inode)).await?.copies
+    };
     let report = directory_report(path, info, copies);
     print(if as_json { json::line(&report) + "\n" } else { text(report, info) })
 }
@@ -23,7 +28,10 @@ fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
         ("type", report.file_type.to_owned()),
         ("inode", report.id.to_string()),
         ("entries", format!("{files}, {}", count(report.subdirectories, "directory", "directories"))),
-        ("copies", format!("{} for new files", report.replication)),
+        (
+            "copies",
+            if report.replication > 0 { format!("{} for new files", report.replication) } else { "-".to_owned() },
+        ),
         ("modified", format!("{} UTC", utc(info.attributes.modified))),
         ("changed", format!("{} UTC", utc(info.changed))),
         ("mode", report.mode.unwrap_or_else(|| "-".to_owned())),

@@ -15,7 +15,8 @@ pub mod s3;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{
-    dashboard, df, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings, status, top, upgrade, why,
+    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings, status, top,
+    upgrade, why,
 };
 use clap::Subcommand;
 use dfs_client::failure::Failure;
@@ -122,6 +123,8 @@ pub enum Verb {
     Rebalance(rebalance::RebalanceArgs),
     /// Let a node, host or zone be away without repair
     Maintenance(nodes::mode::MaintenanceArgs),
+    /// Store large files in half the space, with erasure coding
+    Erasure(erasure::ErasureArgs),
     /// Keep a copy of a directory at a second site
     Mirror(mirror::MirrorArgs),
     /// Add, remove, back up and recover metadata nodes
@@ -214,6 +217,7 @@ impl Verb {
             Verb::Upgrade(arguments) => arguments.run(),
             Verb::Maintenance(arguments) => arguments.run(),
             Verb::Meta(arguments) => arguments.run(),
+            Verb::Erasure(arguments) => arguments.run(),
             Verb::Mirror(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),
             Verb::Bench(arguments) => arguments.run(),

@@ -35,6 +35,7 @@ use dfs_core::wire::metadata::{
     NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings,
     StorageNodeInfo,
 };
+use dfs_core::wire::metadata::{CodingSurvey, SurveyCoding};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::join_all;
@@ -217,6 +218,18 @@ impl Admin {
     /// The node does not exist, or too few nodes would be left for the default number of copies.
     pub async fn set_node_mode(&self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
         self.0.ask_once(&SetNodeMode { node, mode }, Subject::Cluster).await
+    }
+
+    /// Finds out what erasure coding has saved and can save. Reads the records of all blobs.
+    pub async fn survey_coding(&self) -> Result<CodingSurvey, ClientError> {
+        let mut sum = CodingSurvey::default();
+        loop {
+            let page = self.0.leader.ask(&SurveyCoding { after: sum.next }, Subject::Cluster).await?;
+            sum = sum.with(page);
+            if sum.next.is_none() {
+                return Ok(sum);
+            }
+        }
     }
 
     /// Counts the live copies of all chunks, or the copies that the chunks on the node `without` have elsewhere. Reads only

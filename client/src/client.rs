@@ -391,7 +391,7 @@ impl Client {
         content: impl AsyncRead + Send + Unpin,
     ) -> Result<FileInfo, ClientError> {
         let request =
-            StageRequest { chunk_size: file.chunk_size, ..StageRequest::new(UploadTarget::Inode(file.inode)) };
+            StageRequest { chunk_size: Some(file.chunk_size), ..StageRequest::new(UploadTarget::Inode(file.inode)) };
         let destination = Destination::range(file, offset, self.context.world.wall_clock.now().into());
         self.write((ReaderSource(content), None), request, destination).await
     }
@@ -445,6 +445,11 @@ impl Client {
     #[must_use]
     pub fn largest_datagram(&self) -> Option<u16> {
         self.context.peers.largest_datagram()
+    }
+
+    /// Returns true if erasure coding is on in the cluster. The result can be half a minute old.
+    pub async fn is_coding(&self) -> Result<bool, ClientError> {
+        self.context.leader.is_coding().await
     }
 
     /// Closes all connections and notifies the nodes. Operations in progress fail. A certificate that is due is renewed first.

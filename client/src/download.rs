@@ -17,6 +17,7 @@ mod replica;
 mod replicas;
 mod revision;
 mod segment;
+mod stripe;
 
 pub(crate) use prefix::verified_prefix;
 pub use revision::FileRevision;

@@ -1,5 +1,6 @@
 //! Sends requests to the metadata leader, retries them, and converts failures into errors for the user.
 
+use crate::error::ErrorKind;
 use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
 use crate::waiter::{Waiter, while_waiting};
@@ -8,6 +9,7 @@ use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_M
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
+use dfs_core::wire::metadata::ShowSettings;
 use dfs_core::wire::metadata::{LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer};
 use dfs_transport::address::HostAddress;
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
@@ -24,6 +26,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
+/// How long a client relies on whether erasure coding is on.
+const CODING_KEPT: Duration = Duration::from_secs(30);
 
 /// Sends requests to the metadata leader. Clones share the search for the leader, and the cluster time.
 #[derive(Clone, Debug)]
@@ -33,6 +37,8 @@ pub(crate) struct LeaderClient {
     scope: Scope,
     endpoint: Endpoint,
     time: Arc<KnownTime>,
+    /// Whether erasure coding is on, and when that was requested.
+    coding: Arc<Mutex<Option<(bool, Instant)>>>,
     /// If present, each request is sent inside a [`ServeSigned`].
     pub(crate) signer: Option<Signer>,
     /// If present too, each change is sent inside a [`ServeAwaited`].
@@ -67,6 +73,7 @@ impl LeaderClient {
             endpoint,
             settings,
             time: Arc::default(),
+            coding: Arc::default(),
             signer: None,
             waiter: None,
         }
@@ -177,6 +184,21 @@ impl LeaderClient {
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
         *self.time.last.lock() = Some((time, now, self.endpoint.cluster()));
         Ok(time)
+    }
+
+    /// Returns true if erasure coding is on. A leader of 0.1.0 does not tell a gateway, and has none.
+    pub(crate) async fn is_coding(&self) -> Result<bool, ClientError> {
+        let known = *self.coding.lock();
+        if let Some((is_on, _)) = known.filter(|(_, at)| at.elapsed() < CODING_KEPT) {
+            return Ok(is_on);
+        }
+        let as_itself = LeaderClient { signer: None, waiter: None, ..self.clone() };
+        let is_on = match as_itself.ask(&ShowSettings {}, Subject::Cluster).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            settings => settings.is_ok_and(|settings| settings.is_coding()),
+        };
+        *self.coding.lock() = Some((is_on, Instant::now()));
+        Ok(is_on)
     }
 
     /// Replaces the list of known metadata nodes.

@@ -199,6 +199,7 @@ pub fn summary() -> ClusterSummary {
         restorable_bytes: 3 << 20,
         snapshot_bytes: 0.into(),
         mirrors: Default::default(),
+        coding: Default::default(),
         delete_grace_ms: 24 * 3_600_000,
         pending_deletion_bytes: 1 << 20,
         freeing_waits: None,

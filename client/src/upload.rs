@@ -34,8 +34,10 @@ use crate::source::Source;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
 use dfs_core::checksum::Digest;
+use dfs_core::erasure::fitting_chunk_size;
 use dfs_core::id::{BlobNumber, ChunkIndex, UploadNonce};
 use dfs_core::time::FileTime;
+use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
     AbortUpload, CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement, ResumeUpload, UploadTarget,
@@ -84,9 +86,9 @@ pub(crate) struct Stager<'a, S> {
 
 impl<'a, S: Source> Stager<'a, S> {
     pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
-        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, 1 + AHEAD));
+        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size(), 1 + AHEAD));
         let budget = budget.within(request.memory.as_ref());
-        let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
+        let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size(), budget);
         Stager { client, request, said, chunker: Some(chunker), small: None, opened: None }
     }
 
@@ -105,6 +107,12 @@ impl<'a, S: Source> Stager<'a, S> {
         let mut chunker = self.chunker.take().expect("a large source is staged once");
         if let Some(first) = self.small.take() {
             return Box::pin(self.send(chunker, first)).await;
+        }
+        let fitting = self.said.or(self.request.size_hint).map(|size| fitting_chunk_size(Some(size)));
+        if let Some(fitting) = fitting.filter(|size| self.request.chunk_size.is_none() && *size != ChunkSize::default())
+            && Box::pin(self.client.leader.is_coding()).await?
+        {
+            (self.request.chunk_size, chunker.chunk_size) = (Some(fitting), fitting);
         }
         self.request.progress.started(self.said.or(self.request.size_hint));
         // The first chunk is read before the first request. So an unreadable source starts no upload, and the size of a short
@@ -136,13 +144,13 @@ impl<'a, S: Source> Stager<'a, S> {
 
     /// Returns true if no later run should resume the upload after this error, and the leader can be told so.
     fn fails_for_good(&self, error: &ClientError) -> bool {
-        let StageRequest { source_time, chunk_size, resume, .. } = self.request;
+        let (StageRequest { source_time, resume, .. }, chunk_size) = (&self.request, self.request.chunk_size());
         let is_resumable = source_time.is_some() && self.said > Some(chunk_size.bytes().into());
         match error.kind() {
             // The commit may still take effect.
             ErrorKind::Unavailable => false,
             ErrorKind::Quota => true,
-            ErrorKind::Changed => !is_resumable || resume != Resume::AnyTime,
+            ErrorKind::Changed => !is_resumable || *resume != Resume::AnyTime,
             _ => !is_resumable,
         }
     }
@@ -160,7 +168,7 @@ impl<'a, S: Source> Stager<'a, S> {
     async fn send(&mut self, mut chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
         let (client, request, said) = (self.client, &self.request, self.said);
         let size_hint = match said {
-            None if first.sums.length < request.chunk_size.bytes() => Some(chunker.given()),
+            None if first.sums.length < request.chunk_size().bytes() => Some(chunker.given()),
             _ => said.or(request.size_hint).filter(|size| *size > 0),
         };
         let opened = OpenedUpload::new(client, request, (said, Some(first.sums.checksum())), size_hint).await?;
@@ -168,10 +176,10 @@ impl<'a, S: Source> Stager<'a, S> {
         self.opened = Some(AbortUpload { blob, nonce: Some(nonce) });
         let resume_state = Arc::new(resume_state);
 
-        let chunks_total = said.map(|size| request.chunk_size.chunk_count(size));
+        let chunks_total = said.map(|size| request.chunk_size().chunk_count(size));
         // The round trip to the cluster is known by now.
-        let parallel = client.parallel_chunks(request.parallel, request.chunk_size);
-        chunker.budget.grow(request.chunk_size, parallel + AHEAD);
+        let parallel = client.parallel_chunks(request.parallel, request.chunk_size());
+        chunker.budget.grow(request.chunk_size(), parallel + AHEAD);
         let mut plan = UploadPlan::new(blob, nonce, chunks_total, parallel, self.timeouts(), Arc::clone(&resume_state));
         let primary = first_group.as_ref().and_then(|group| Some(group.primary_and_replicas(ChunkIndex(0))?.0.node));
         if let Some(placement) = first_group {
@@ -219,7 +227,7 @@ impl<'a> OpenedUpload<'a> {
         size_hint: Option<u64>,
     ) -> Result<OpenedUpload<'a>, ClientError> {
         // A file of one chunk has nothing to resume.
-        let large = said.filter(|size| *size > u64::from(request.chunk_size.bytes()));
+        let large = said.filter(|size| *size > u64::from(request.chunk_size().bytes()));
         if let Some(size) = large.filter(|_| request.resume != Resume::Never)
             && let Some(source_time) = request.source_time
             && let Some(opened) = OpenedUpload::resume(client, request, (size, first), source_time).await?
@@ -231,7 +239,7 @@ impl<'a> OpenedUpload<'a> {
         let create = CreateBlob {
             nonce,
             target: request.target.clone(),
-            chunk_size: request.chunk_size,
+            chunk_size: request.chunk_size(),
             replication: request.replication,
             size_hint,
             source_time: request.source_time,
@@ -249,7 +257,7 @@ impl<'a> OpenedUpload<'a> {
         source_time: FileTime,
     ) -> Result<Option<OpenedUpload<'a>>, ClientError> {
         let nonce = UploadNonce(client.world.entropy.wide_number());
-        let (target, chunk_size, replication) = (request.target.clone(), request.chunk_size, request.replication);
+        let (target, chunk_size, replication) = (request.target.clone(), request.chunk_size(), request.replication);
         let compared = request.resume == Resume::AnyTime;
         let resume = ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication };
         let resumed = match client.leader.ask(&resume, Subject::Upload(&request.target)).await? {

@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::download::{FileRevision, list_all};
 use crate::error::ClientError;
 use crate::keepers::KeeperListing;
-use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
+use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId, NodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
@@ -286,8 +286,10 @@ impl<'a> Run<'a> {
         page: &GroupPage,
         group: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
-        let holders = group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder));
-        let holders = join_all(holders).await;
+        if let Some(parity) = group.parity_group() {
+            return self.check_stripes(owner, blob, page, [group, &parity]).await;
+        }
+        let holders = self.check_holders(blob, page, group).await;
         let mut states = holders.iter().flat_map(|holder| &holder.states);
         if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
             // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
@@ -317,6 +319,49 @@ impl<'a> Run<'a> {
         };
         self.results.add_group(&checked);
         Ok(checked)
+    }
+
+    /// Checks a group and its parity. If copies are missing because the group has changed meanwhile, checks it again.
+    async fn check_stripes(
+        &self,
+        owner: Owner,
+        blob: KeptBlob,
+        page: &GroupPage,
+        groups @ [data, parity]: [&GroupLocations; 2],
+    ) -> Result<CheckedGroup, ClientError> {
+        let holders: [_; 2] =
+            tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity)).into();
+        let missing = holders.iter().zip(groups).flat_map(|(holders, group)| {
+            let states = holders.iter().flat_map(|holder| holder.states.iter().map(move |state| (holder.node, state)));
+            states
+                .filter(|(_, (_, state))| *state == Some(CopyState::Missing))
+                .map(|(node, (slot, _))| (group.group.chunk(*slot), node))
+        });
+        let missing = Vec::from_iter(missing);
+        if !missing.is_empty() {
+            let page = self.locate(owner, blob.number, data.group).await?;
+            // A copy that is really missing stays recorded if it was the last one.
+            let has_moved = |now: &GroupLocations, (chunk, node): (ChunkIndex, NodeId)| {
+                let holders =
+                    if now.parity.is_none() && chunk.group().is_parity() { &[] } else { now.holders_beside(chunk) };
+                holders.iter().all(|holder| holder.node != node || !holder.worth_trying().has(chunk.slot()))
+            };
+            if let Some(now) = page.groups.first().filter(|now| missing.iter().all(|copy| has_moved(now, *copy))) {
+                return Box::pin(self.check_group(owner, blob, &page, now)).await;
+            }
+        }
+        let checked = CheckedGroup::of_stripes(
+            groups,
+            if owner.is_whole { owner.copies } else { 0 },
+            &holders,
+            owner.is_given_up,
+        );
+        self.results.add_group(&checked);
+        Ok(checked)
+    }
+
+    async fn check_holders(&self, blob: KeptBlob, page: &GroupPage, group: &GroupLocations) -> Vec<CheckedHolder> {
+        join_all(group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder))).await
     }
 
     /// Asks one storage node to check its copies of a group's chunks.

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::report::moment::span;
-use crate::report::{ChunkAnswer, WhyReport, event_line, figures, words};
+use crate::report::{ChunkAnswer, WhyReport, coding_shortage, event_line, figures, margin_text, words};
 use crate::{Client, ClientError, FileName};
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeId, NodeName};
@@ -70,7 +70,31 @@ fn lacking(keepers: &[(Keeper, ChunkExplanation)]) -> Vec<String> {
 }
 
 fn live_copies(told: &ChunkExplanation) -> String {
-    format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)
+    match told.stripe.as_ref().map(|stripe| (stripe.stage.word(), stripe.margin)) {
+        None => format!("{} has {} of {} live copies", told.chunk, told.live, told.replication),
+        Some((stage, None)) => {
+            format!("{} is in a stripe ({stage}) with too few members left to decode it", told.chunk)
+        }
+        Some((stage, Some(margin))) => format!("{} is in a stripe ({stage}), and {}", told.chunk, margin_text(margin)),
+    }
+}
+
+/// Says where the members of the stripe of a chunk are, or why the cluster can code nothing.
+async fn stripe_lines(
+    client: &Client,
+    told: &ChunkExplanation,
+    nodes: &[StorageNodeInfo],
+) -> Result<Vec<String>, Failure> {
+    let Some(stripe) = &*told.stripe else {
+        let shortage = if client.is_coding().await? { coding_shortage(nodes) } else { None };
+        return Ok(Vec::from_iter(shortage.map(|shortage| format!("it is not erasure coded: {shortage}"))));
+    };
+    let line = |(index, holders): &(ChunkIndex, Vec<NodeId>)| {
+        let name = if index.group().is_parity() { "parity".to_owned() } else { format!("chunk {index}") };
+        let holders = Vec::from_iter(holders.iter().copied().map(NodeName::storage));
+        format!("{name} is on {}", if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) })
+    };
+    Ok(stripe.members.iter().map(line).collect())
 }
 
 /// Explains a chunk.
@@ -93,7 +117,7 @@ pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnsw
     let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index)).await?;
     let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
     Ok(ChunkAnswer {
-        chunk: vec![live_copies(told)],
+        chunk: [vec![live_copies(told)], stripe_lines(client, told, &known).await?].concat(),
         keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
         waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
         next: vec![words::next_for_chunk(told).to_owned()],

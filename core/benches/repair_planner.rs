@@ -56,7 +56,14 @@ fn group(blob: u64) -> GroupFacts {
         copies: vec![on(DEAD), on(other), on(other + 1)],
     };
     let chunks = (0..CHUNKS_PER_GROUP).map(chunk).collect();
-    GroupFacts { blob: BlobNumber(blob), group: GroupIndex(0), replication: 3, purpose: FileStatus::Visible, chunks }
+    GroupFacts {
+        blob: BlobNumber(blob),
+        group: GroupIndex(0),
+        replication: 3,
+        purpose: FileStatus::Visible,
+        chunks,
+        parity: Default::default(),
+    }
 }
 
 /// Runs a step many times, each time with a new input. Prints the median and the longest time.

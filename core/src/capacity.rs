@@ -6,6 +6,7 @@
 //! Only nodes that are alive and stay in the cluster count. While there are fewer of them than copies, the result is for
 //! one copy on each.
 
+use crate::erasure::CodingTotals;
 use crate::id::NodeId;
 use crate::limit::LIMITING_NODES_MAX;
 use crate::location::{DomainKind, Domains};
@@ -28,6 +29,20 @@ pub struct UsableSpace {
     pub stranded_bytes: u64,
     /// The nodes that are full then, if much space is left over elsewhere. At most [`LIMITING_NODES_MAX`], the fullest first.
     pub limited_by: Vec<NodeId>,
+}
+
+impl UsableSpace {
+    /// Accounts for the coded data, which takes less space than `replication` copies. If coding `is_on`, further files are expected to save
+    /// as much as the stored ones have so far.
+    #[must_use]
+    pub fn with_coding(self, totals: CodingTotals, replication: u8, is_on: bool) -> UsableSpace {
+        let on_disks = (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
+        let as_copies = self.total_bytes - self.free_bytes;
+        let used = as_copies + totals.coded_bytes - on_disks.min(totals.coded_bytes);
+        let expected = (u128::from(self.free_bytes) * u128::from(used)).checked_div(as_copies.max(on_disks).into());
+        let free_bytes = expected.and_then(|it| it.try_into().ok()).filter(|_| is_on).unwrap_or(self.free_bytes);
+        UsableSpace { free_bytes, total_bytes: free_bytes.saturating_add(used), ..self }
+    }
 }
 
 /// The space of a live storage node.

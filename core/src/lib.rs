@@ -14,6 +14,7 @@ pub mod checksum;
 pub mod descent;
 pub mod disk_errors;
 pub mod encoding;
+pub mod erasure;
 pub mod format;
 pub mod health;
 pub mod host;

@@ -19,11 +19,14 @@
 //! Repair only adds copies. The [`Balancer`] moves copies, and chooses surplus ones to delete. When a new copy is
 //! recorded, the record of the lost copy that it replaces is removed in the same log entry (`meta::receipt`).
 //!
+//! A group with parity is planned by its stripes, and the [`Converter`] takes it from one stage to the next.
+//!
 //! Excluded: clocks and randomness. The node for a new copy is derived from the chunk id, so that a new leader tends to
 //! plan the same copy as the previous one.
 
 mod backlog;
 mod balancer;
+mod converter;
 mod explanation;
 mod fill;
 mod lease;
@@ -32,6 +35,8 @@ mod plan;
 mod scan_schedule;
 mod spread;
 mod stand_in;
+mod stripe;
+mod stripe_plan;
 
 #[cfg(test)]
 mod tests;
@@ -39,14 +44,17 @@ mod tests;
 use crate::format::Added;
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
-pub use explanation::{ChunkExplanation, NodeVerdict, explain};
+pub use converter::{CodingProgress, Converter};
+pub use explanation::{ChunkExplanation, ExplainedStripe, NodeVerdict, explain};
 pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
 pub use spread::{HostLayout, SpreadSummary};
+pub use stripe::{ChunkWorth, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
 use crate::checksum::Digest;
+use crate::erasure::CodingStage;
 use crate::id::{BlobNumber, ChunkId, Epoch, GroupIndex, Incarnation, NodeId};
 use crate::location::Domains;
 use crate::time::ClusterTime;
@@ -121,6 +129,8 @@ pub struct GroupFacts {
     pub purpose: FileStatus,
     /// The chunks of the group that were reported as durable.
     pub chunks: Vec<ChunkFacts>,
+    /// Its parity, or whether it can get some.
+    pub parity: ParityFacts,
 }
 
 impl GroupFacts {
@@ -131,7 +141,14 @@ impl GroupFacts {
 
     /// Returns true if a chunk of the group has more copies than it needs on nodes that are in service.
     fn has_surplus(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
-        self.is_stored() && chunk.in_service(nodes).count() > usize::from(self.replication)
+        let is_by_copies = self.coding().is_none_or(|it| it.coding.stage == CodingStage::Leaving);
+        self.is_stored() && is_by_copies && chunk.in_service(nodes).count() > usize::from(self.replication)
+    }
+
+    /// Returns the same group with other chunks. Its stripes stay whole.
+    #[must_use]
+    pub fn with_chunks(&self, chunks: Vec<ChunkFacts>) -> GroupFacts {
+        GroupFacts { chunks, parity: self.parity.clone(), ..*self }
     }
 }
 

@@ -57,6 +57,12 @@ pub struct ClusterSettings {
     pub host_repair_delay_ms: u64,
     /// Only administrators can purge what was deleted less than this time ago, in milliseconds of cluster time.
     pub purge_after_ms: u64,
+    /// 1 if blobs get parity in place of their further copies, and otherwise 0. See [`erasure`](crate::erasure).
+    pub erasure: u64,
+    /// The age from which a blob is coded, in milliseconds of cluster time.
+    pub erasure_after_ms: u64,
+    /// 1 if blobs are coded although clients that cannot decode them were seen in the last week, and otherwise 0.
+    pub erasure_despite_old_clients: u64,
     /// The setting of [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL), which only tests have.
     pub trial_note_max: u64,
 }
@@ -121,6 +127,9 @@ impl Default for ClusterSettings {
             session_lease_ms: 25_000,
             host_repair_delay_ms: 10 * 60 * 1000,
             purge_after_ms: 0,
+            erasure: 0,
+            erasure_after_ms: 60 * 60 * 1000,
+            erasure_despite_old_clients: 0,
             trial_note_max: 1_000,
         }
     }
@@ -178,6 +187,12 @@ impl ClusterSettings {
             dead_after_ms: self.dead_after_ms.max(old.dead_after_ms),
             ..self.clone()
         }
+    }
+
+    /// Returns true if erasure coding is on.
+    #[must_use]
+    pub fn is_coding(&self) -> bool {
+        self.erasure == 1
     }
 
     /// Returns the interval between the heartbeats of a storage node.

@@ -35,6 +35,8 @@ pub struct MappedChunk {
     pub holders: Vec<NodeId>,
     /// The nodes whose replica is damaged or missing.
     pub damaged: Vec<NodeId>,
+    /// Its group, if that has parity.
+    pub coded: Option<GroupLocations>,
 }
 
 impl ChunkMap {
@@ -86,6 +88,7 @@ fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
             offset: extent.offset + (u64::from(index.0) * size).saturating_sub(extent.from),
             holders: holders.clone().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
             damaged: holders.filter(|holder| holder.bad.has(slot)).map(|holder| holder.node).collect(),
+            coded: group.parity.is_some().then(|| group.clone()),
         }
     });
     mapped.collect()

@@ -2,7 +2,7 @@
 
 use crate::limit::{FREE_BYTES, TRANSFER_CHUNKS_MAX};
 use crate::pool::{Pool, PoolPermit};
-use dfs_client::{ChunkSize, DownloadRequest, StageRequest, TransferMemory};
+use dfs_client::{DownloadRequest, StageRequest, TransferMemory};
 use dfs_core::wire::metadata::UploadTarget;
 use s3s::S3Result;
 use std::sync::Arc;
@@ -57,8 +57,8 @@ impl TransferPermit {
         DownloadRequest { memory: self.memory(), ..DownloadRequest::default() }
     }
 
-    /// Returns the options of an upload that stays within this memory. Its chunks have the default [`ChunkSize`].
+    /// Returns the options of an upload that stays within this memory. Its chunks have at most the default [`ChunkSize`](dfs_core::unit::ChunkSize).
     pub(crate) fn stage_request(&self, target: UploadTarget) -> StageRequest<'static> {
-        StageRequest { memory: self.memory(), chunk_size: ChunkSize::default(), ..StageRequest::new(target) }
+        StageRequest { memory: self.memory(), ..StageRequest::new(target) }
     }
 }

@@ -235,6 +235,11 @@ async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
     let help = "Bytes that nothing but snapshots keeps, without replication.";
     metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
+    let coding = cluster.coding.unwrap_or_default();
+    let stages =
+        [("building", coding.building_bytes), ("coded", coding.coded_bytes), ("leaving", coding.leaving_bytes)];
+    metrics.labelled(Gauge, "dfs_erasure_bytes", "Bytes of data with parity, by its stage.", "stage", stages);
+    metrics.gauge("dfs_erasure_parity_bytes", "Bytes of the parity of coded data.", coding.parity_bytes);
     // Metrics need no certificate, so they must not show names. `dfs-cli mirror status --json` has the ids.
     let lags = cluster.mirrors.iter().filter_map(|it| Some((it.place.root.to_string(), it.lag()?.as_secs())));
     metrics.labelled(Gauge, "dfs_mirror_lag_seconds", "Age of the last complete snapshot of a target.", "inode", lags);

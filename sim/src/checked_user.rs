@@ -221,7 +221,7 @@ impl CheckedUser<'_> {
         request.resume = Resume::SameTime;
         let large = self.shared.large_chunks_every.is_some_and(|every| attempt.id.is_multiple_of(every));
         let chunk_bytes = if large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES };
-        request.chunk_size = ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid");
+        request.chunk_size = Some(ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid"));
         request.progress = progress;
         request
     }

@@ -20,6 +20,7 @@ use crate::disk::SimDisk;
 use crate::key_value::ModelStores;
 use crate::verdict::Failure;
 use dfs_core::checksum::Digest;
+use dfs_core::erasure::CodingStage;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId};
 use dfs_core::meta::KnownChunk;
 use dfs_engine::chunk_store::inspect::{self, RecordKey, StoredRecord, VerifiedSums, indexed, segment_path};
@@ -137,6 +138,26 @@ pub struct NewestState {
 }
 
 impl NewestState {
+    /// Returns the stage of the group of a chunk, if that has parity or is parity.
+    pub fn stage(&self, chunk: ChunkId) -> Option<CodingStage> {
+        Some(self.tables.groups.get(&(chunk.blob.number, chunk.index.group()))?.coding.0?.stage)
+    }
+
+    /// Returns the number of copies that a chunk should have, if its blob exists.
+    pub fn copies_wanted(&self, chunk: ChunkId) -> Option<usize> {
+        let copies = self.tables.blobs.get(&chunk.blob.number)?.copies().into();
+        Some(match (self.stage(chunk), chunk.index.0 >= 1 << 31) {
+            (Some(CodingStage::Leaving), true) => 0,
+            (Some(CodingStage::Coded), _) | (_, true) => 1,
+            (_, false) => copies,
+        })
+    }
+
+    /// Returns true if a chunk relies on its stripe, and may have a single copy.
+    pub fn is_coded(&self, chunk: ChunkId) -> bool {
+        matches!(self.stage(chunk), Some(CodingStage::Coded | CodingStage::Leaving))
+    }
+
     /// Returns the chunk `index` of a blob, as the metadata service reports it.
     pub fn chunk(&self, blob: BlobNumber, index: ChunkIndex) -> Option<&KnownChunk> {
         let first = ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };

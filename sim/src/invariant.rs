@@ -28,6 +28,7 @@ mod repair_keeps_copies;
 mod requests_take_effect_once;
 mod retentions_hold;
 mod state_agreement;
+mod stripes_keep_their_margin;
 mod usage_adds_up;
 mod versions_are_immutable;
 mod votes_are_kept;
@@ -36,6 +37,7 @@ mod votes_are_kept;
 mod tests;
 
 pub use bounded_queues::NodeLoad;
+pub use stripes_keep_their_margin::check_stripes;
 
 use crate::inspect::{ClusterView, InspectedNode, InspectionDepth, Inspector};
 use crate::oracle::AcknowledgedFile;
@@ -107,6 +109,7 @@ fn rules() -> Vec<Rule> {
         rule::<repair_keeps_copies::RepairKeepsCopies>(),
         rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
         rule::<acknowledged_data_spans_hosts::AcknowledgedDataSpansHosts>(),
+        rule::<stripes_keep_their_margin::StripesKeepTheirMargin>(),
         rule::<quarantined_chunks_are_kept::QuarantinedChunksAreKept>(),
         rule::<bounded_queues::BoundedQueues>(),
     ]
@@ -153,7 +156,7 @@ impl Invariants {
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
         let is_used = |node: &NodeId, key: &RecordKey| {
             let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);
-            let copies = state.tables.blobs.get(&key.chunk.blob.number).map_or(0, |blob| blob.copies().into());
+            let copies = state.copies_wanted(key.chunk).unwrap_or(0);
             known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= copies)
         };
         let mut garbage = Vec::new();

@@ -16,6 +16,7 @@ mod cluster;
 pub mod command;
 mod content;
 pub mod disk;
+mod erasure;
 mod fault;
 mod final_checks;
 mod held_upload;

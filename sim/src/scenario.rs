@@ -28,6 +28,8 @@ pub enum Scenario {
     Mirrors,
     /// A mirror over a long distance.
     MirrorSpeed,
+    /// Erasure coding is turned on and off, with faults.
+    Erasure,
     /// The story (scripted test) with this name.
     Story(&'static str),
     /// A client reports copies of chunks that cannot exist. The metadata nodes must refuse these reports.
@@ -56,7 +58,14 @@ impl Scenario {
     pub fn all() -> Vec<Scenario> {
         let stories = Story::all().into_iter().map(|story| Scenario::Story(story.name()));
         let last = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
-        let first = [Scenario::Life, Scenario::Machines, Scenario::Idle, Scenario::Mirrors, Scenario::MirrorSpeed];
+        let first = [
+            Scenario::Life,
+            Scenario::Machines,
+            Scenario::Idle,
+            Scenario::Mirrors,
+            Scenario::MirrorSpeed,
+            Scenario::Erasure,
+        ];
         first.into_iter().chain(stories).chain(last).collect()
     }
 
@@ -69,6 +78,7 @@ impl Scenario {
             Scenario::Idle => "idle",
             Scenario::Mirrors => "mirrors",
             Scenario::MirrorSpeed => "mirror-speed",
+            Scenario::Erasure => "erasure",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
             Scenario::Calls => "calls",
@@ -89,6 +99,9 @@ impl Scenario {
             Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
             Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
             Scenario::MirrorSpeed => "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms.",
+            Scenario::Erasure => {
+                "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
+            }
             Scenario::Story(name) => Story::named(name).map_or("", |story| story.sentence()),
             Scenario::Reports => "Metadata refuses reports of copies that cannot exist.",
             Scenario::Calls => "Nodes call each other over a bad network while some of them crash.",
@@ -125,6 +138,7 @@ impl Scenario {
             Scenario::Idle
             | Scenario::Mirrors
             | Scenario::MirrorSpeed
+            | Scenario::Erasure
             | Scenario::Reports
             | Scenario::Failing(_)
             | Scenario::Leak(_) => WorldSettings::default(),
@@ -142,6 +156,7 @@ impl Scenario {
             Scenario::Idle => idle::play(world).await,
             Scenario::Mirrors => crate::mirrors::play(world).await,
             Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
+            Scenario::Erasure => crate::erasure::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,
                 None => Err(UnknownScenario(name.to_owned()).into()),

@@ -232,5 +232,5 @@ async fn write(client: &Client, name: &FileName, bytes: u64, replace: Replace) -
 
 fn upload_request(name: &FileName, replace: Replace) -> UploadRequest<'static> {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES).expect("the chunk size is valid");
-    UploadRequest { chunk_size, replace, ..UploadRequest::new(name.clone(), WallTime(0)) }
+    UploadRequest { chunk_size: Some(chunk_size), replace, ..UploadRequest::new(name.clone(), WallTime(0)) }
 }

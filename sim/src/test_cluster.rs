@@ -140,6 +140,12 @@ impl TestCluster {
         self.find_defects()
     }
 
+    /// Returns the data that the last check of the invariants has read.
+    #[must_use]
+    pub fn view(&self) -> &crate::inspect::ClusterView {
+        self.invariants.view()
+    }
+
     /// Describes each stored chunk that no file uses.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ mod commands;
 mod copying;
 mod costs;
 mod doors;
+mod erasure;
 mod faults;
 mod identity;
 mod locks;

@@ -6,6 +6,7 @@ use crate::peer::{TestPeer, destination};
 use crate::repair::health;
 use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::chunk::ReadChunk;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
     AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser, CheckUsage, DiscardUnknown,
@@ -47,7 +48,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
     fn few<const SERVICE: usize>() -> Vec<Call> {
         calls!(SERVICE: 1 2 3 4 5 6 7 8 9 10 11 12)
     }
-    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149);
+    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150);
     let mut calls = Service::ALL.into_iter().zip([all, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
     calls.find(|(listed, _)| *listed == service).expect("every service is listed").1
 }
@@ -55,7 +56,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 /// Returns true if a gateway may send this request of clients: what it needs to upload and to read, and all about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
     match service {
-        Service::Namespace => matches!(method, 1..=3 | 6 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141),
+        Service::Namespace => matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141),
         Service::Chunks => !matches!(method, 3 | 4),
         _ => false,
     }
@@ -101,6 +102,13 @@ async fn each_role_can_only_send_its_own_requests() {
                 SetKeyHost::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD if service == Service::Namespace => &[],
                 ProbePorts::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
+                // Storage nodes read the members of stripes, so they use this service too.
+                method
+                    if service == Service::Chunks
+                        && (method == ReadChunk::METHOD || CHUNKS.requirement(method).is_none()) =>
+                {
+                    &[Role::Client, Role::Admin, Role::Storage]
+                }
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &[Role::Admin, Role::Metadata, Role::Storage],
                 ServeSigned::METHOD | ServeAwaited::METHOD | FetchAccessKey::METHOD

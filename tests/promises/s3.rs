@@ -62,7 +62,8 @@ impl S3 {
         S3::of(cluster)
     }
 
-    fn of(cluster: Arc<Cluster>) -> S3 {
+    /// Sends requests to the first gateway of a cluster, as the user `dev`.
+    pub fn of(cluster: Arc<Cluster>) -> S3 {
         let settings = cluster.s3_env();
         let address = settings["endpoint"].as_str().and_then(|url| url.strip_prefix("http://")).expect("a URL");
         S3 { cluster, address: address.to_owned(), key: key_in(&settings) }

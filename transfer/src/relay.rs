@@ -40,7 +40,7 @@ impl<'a> Relay<'a> {
         let name = request.name.clone();
         let request = UploadRequest {
             attributes: file.attributes,
-            chunk_size: file.chunk_size,
+            chunk_size: Some(file.chunk_size),
             resume: Resume::SameTime,
             ..request
         };

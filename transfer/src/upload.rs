@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 #[derive(Clone, Copy, Debug)]
 pub struct UploadOptions {
     /// The size of chunks. A copy from a cluster keeps that of its source.
-    pub chunk_size: ChunkSize,
+    pub chunk_size: Option<ChunkSize>,
     /// The number of copies.
     pub replication: Option<u8>,
     /// Whether files are replaced.
@@ -33,12 +33,7 @@ pub struct UploadOptions {
 
 impl Default for UploadOptions {
     fn default() -> UploadOptions {
-        UploadOptions {
-            chunk_size: ChunkSize::default(),
-            replication: None,
-            replace: Replace::Any,
-            resume: Resume::SameTime,
-        }
+        UploadOptions { chunk_size: None, replication: None, replace: Replace::Any, resume: Resume::SameTime }
     }
 }
 
@@ -88,7 +83,7 @@ impl LocalFile<'_> {
         let (stored, wanted) = (file.attributes.mode, request.attributes.mode);
         // A file without data has no chunks, so the cluster does not keep its chunk size.
         let is_stored_differently = stored.is_some() && stored != wanted
-            || file.stored_bytes > 0 && file.chunk_size != request.chunk_size
+            || file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size)
             || request.replication.is_some_and(|replication| replication != file.replication);
         let is_regular = file.attributes.file_type == FileType::Regular;
         if file.size != size || !is_regular || request.replace != Replace::Never && is_stored_differently {
@@ -119,8 +114,8 @@ impl Transfer<'_> {
             return self.upload_special(path, client, request).await;
         }
         let (world, links) = (self.world, self.options.links);
-        let parallel = client.parallel_chunks(request.parallel, request.chunk_size);
-        let _memory = memory.reserve(found.size, request.chunk_size, parallel).await;
+        let parallel = client.parallel_chunks(request.parallel, request.chunk_size.unwrap_or_default());
+        let _memory = memory.reserve(found.size, request.chunk_size.unwrap_or_default(), parallel).await;
         let source = open_found(world, path, links).await?;
         let attributes = source.attributes().unwrap_or(request.attributes);
         let request = UploadRequest { attributes, parallel: Some(parallel), ..request };

@@ -122,7 +122,7 @@ impl PeerIdentity {
     #[must_use]
     pub fn client_name(&self) -> Cow<'_, str> {
         match self.role {
-            Role::Gateway | Role::Host | Role::Joiner => format!("{}/{}", self.role, self.name).into(),
+            Role::Gateway | Role::Host | Role::Joiner | Role::Storage => format!("{}/{}", self.role, self.name).into(),
             _ => self.name.as_str().into(),
         }
     }

@@ -24,6 +24,7 @@ mod keeper;
 mod location;
 mod mirror;
 mod object;
+mod old_client;
 mod operation;
 mod overview;
 mod problem;
@@ -122,6 +123,8 @@ pub struct NamespaceServer {
     pub contacts: host::HostContacts,
     /// The last reports of the processes that run mirrors.
     pub mirrors: mirror::MirrorReports,
+    /// The clients that were recorded as unable to decode stripes.
+    pub old_clients: old_client::OldClientTimes,
     /// Records decisions for operators.
     pub events: EventLog,
 }
@@ -191,6 +194,7 @@ impl NamespaceServer {
         if inbound.method == ForwardRequest::METHOD {
             return Box::pin(self.forward(inbound)).await;
         }
+        self.note_old_client(&inbound);
         let reply = match self.start_reply(&inbound, client) {
             Ok(reply) => inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await,
             Err(refusal) => Ok(Err(refusal)),

@@ -270,6 +270,7 @@ impl WatcherState {
             listened: tracker.has_listened(now),
             nodes,
             settings: settings.clone(),
+            backed_up: self.arguments.freed.backed_up(),
         });
     }
 }

@@ -11,7 +11,8 @@
 //! contains at most [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the supervision
 //! tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
-//! `dfs_core::repair` decides which copies to make, and its [`Balancer`] which ones to move or delete.
+//! `dfs_core::repair` decides which copies to make, its [`Balancer`] which ones to move or delete, and its [`Converter`] which
+//! groups get parity.
 
 use dfs_core::wire::metadata::NodeMode;
 mod announcer;
@@ -20,11 +21,13 @@ mod round;
 use crate::metadata::event_log::EventLog;
 use crate::runtime::seat::{AskError, Seat};
 use announcer::Announcer;
+use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
-    Balancer, ChunkExplanation, ClusterView, DegradedBlobs, GroupFacts, GroupScan, HostLayout, KnownNodes, NodeFacts,
-    OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, SpreadSummary, assess, explain, plan,
+    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId, GroupScan, HostLayout,
+    KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, SpreadSummary, assess,
+    explain, needs_six_hosts, plan,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
@@ -56,6 +59,17 @@ pub struct Observation {
     pub nodes: KnownNodes,
     /// The settings of the cluster.
     pub settings: ClusterSettings,
+    /// The last log entry that a backup of the metadata has.
+    pub backed_up: Option<u64>,
+}
+
+/// The nodes whose copies allow another one to delete its own.
+#[derive(Clone, Debug, Default)]
+pub struct OtherNodes {
+    /// Those that are alive and active.
+    pub alive: BTreeSet<NodeId>,
+    /// True if six hosts have room, so that each member of a stripe needs one of its own.
+    pub has_six_hosts: bool,
 }
 
 /// The orders for a storage node, and the surplus copies that it should delete.
@@ -73,7 +87,11 @@ pub enum RepairMessage {
     /// [`RepairHandle::judge`].
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
     /// A storage node may have surplus copies. Reply as described at [`RepairHandle::alive_without_copies_to`].
-    Alive(NodeId, RpcReplyPort<BTreeSet<NodeId>>),
+    Alive(NodeId, RpcReplyPort<OtherNodes>),
+    /// A storage node has computed the checksums of the parity of a group.
+    Encoded(NodeId, GroupId, Vec<Digest>),
+    /// The log entry with the last steps of erasure coding is written, or has failed.
+    Advanced,
     /// These receipts (results of orders) of a storage node are now stored in the Raft log. The scheduler checks these
     /// chunks again.
     Recorded(NodeId, Vec<Receipt>),
@@ -96,6 +114,8 @@ pub struct RepairHandle {
     no_copies_at: Arc<Mutex<Option<Instant>>>,
     /// True if the last observation has found chunks without a usable copy.
     lacks_chunks: Arc<AtomicBool>,
+    /// True while parity waits for a backup of the metadata.
+    awaits_backup: Arc<AtomicBool>,
 }
 
 impl RepairHandle {
@@ -110,6 +130,12 @@ impl RepairHandle {
     #[must_use]
     pub fn lacks_chunks(&self) -> bool {
         self.lacks_chunks.load(Ordering::Relaxed)
+    }
+
+    /// Returns true while parity waits for a backup of the metadata.
+    #[must_use]
+    pub fn awaits_backup(&self) -> bool {
+        self.awaits_backup.load(Ordering::Relaxed)
     }
 
     /// Returns the repair orders to send with the reply to a storage node's heartbeat, and counts them as sent. Renews the
@@ -142,7 +168,7 @@ impl RepairHandle {
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn alive_without_copies_to(&self, node: NodeId, deadline: Instant) -> Result<BTreeSet<NodeId>, AskError> {
+    pub async fn alive_without_copies_to(&self, node: NodeId, deadline: Instant) -> Result<OtherNodes, AskError> {
         self.seat.ask(|alive| RepairMessage::Alive(node, alive), deadline).await
     }
 
@@ -213,6 +239,9 @@ struct RepairProgress {
     leases: OrderLeases,
     outbox: OrderOutbox,
     balancer: Balancer,
+    converter: Converter,
+    /// The task that writes steps of erasure coding to the log.
+    advancing: Option<OwnedTask<()>>,
     announcer: Announcer,
     /// The task that reads groups of chunks from the metadata. `None` if no groups are being read.
     reading: Option<OwnedTask<()>>,
@@ -226,10 +255,11 @@ struct RepairProgress {
 }
 
 impl RepairProgress {
-    /// Returns the groups to search for copies that should move. Repair comes first.
-    fn page_of_moves(&self) -> Option<GroupScan> {
-        let knows_losses = self.seen.as_ref()?.listened && !self.agenda.is_urgent();
-        self.balancer.next_page().filter(|_| knows_losses && !self.backlog.is_busy())
+    /// Returns the groups to search for copies that should move, and those to search for conversions. Repair comes first.
+    fn pages_to_search(&self) -> [Option<GroupScan>; 2] {
+        let knows_losses = self.seen.as_ref().is_some_and(|seen| seen.listened) && !self.agenda.is_urgent();
+        [self.balancer.next_page(), self.converter.next_page()]
+            .map(|page| page.filter(|_| knows_losses && !self.backlog.is_busy()))
     }
 }
 
@@ -252,6 +282,8 @@ impl RepairState {
         progress.agenda.observe_layout(HostLayout::new(hosts, observation.settings.write_domains_max));
         progress.outbox.observe(&observation.nodes);
         progress.balancer.observe(&observation.nodes, &observation.settings, &progress.leases, now);
+        progress.converter.observe(&observation.nodes, &observation.settings, observation.backed_up, now);
+        self.arguments.handle.awaits_backup.store(progress.converter.awaits_backup(), Ordering::Relaxed);
         if progress.seen.as_ref().is_none_or(|seen| has_changed(seen, &observation)) {
             progress.backlog.hurry_all(now);
         }
@@ -280,13 +312,13 @@ impl RepairState {
         }
         let due = if may_plan { progress.backlog.due(now, REPAIR_PAGE_MAX) } else { Vec::new() };
         let page = progress.agenda.next(now);
-        let moves = progress.page_of_moves();
-        if due.is_empty() && page.is_none() && moves.is_none() {
+        let searches = progress.pages_to_search();
+        if due.is_empty() && page.is_none() && searches == [None, None] {
             return;
         }
         let (arguments, me) = (self.arguments.clone(), me.clone());
         let reading = async move {
-            let round = RepairRound::read(&arguments, due, page, moves).await;
+            let round = RepairRound::read(&arguments, due, page, searches).await;
             let _ = me.send_message(RepairMessage::Read(Box::new(round)));
         };
         progress.reading = Some(self.arguments.scope.spawn(reading).owned());
@@ -298,7 +330,8 @@ impl RepairState {
         let progress = &mut self.progress;
         progress.reading = None;
         let (Some(seen), Some(found)) = (&progress.seen, round.found) else { return };
-        let FoundGroups { groups, next, unindexed, movable } = found;
+        let FoundGroups { groups, next, unindexed, movable, convertible, coding } = found;
+        progress.converter.note(coding);
         if let Some((blob, group)) = unindexed.first() {
             let groups = unindexed.len();
             tracing::error!(groups, %blob, %group, "an index of the metadata lacks groups of chunks; please report this bug");
@@ -312,6 +345,9 @@ impl RepairState {
         for group in groups {
             let needs = assess(&group, &seen.nodes);
             progress.agenda.note(&group, &needs);
+            if seen.listened {
+                progress.converter.review(&group, &seen.nodes);
+            }
             needy.extend(progress.backlog.note(&group, needs, now).map(|since| (group, since)));
         }
         if let Some(page) = &round.page {
@@ -332,6 +368,10 @@ impl RepairState {
         if let Some((groups, next)) = movable {
             plan.orders.extend(progress.balancer.plan((&groups, next), &situation, &mut progress.leases));
         }
+        if let Some((groups, next)) = convertible {
+            let RepairProgress { converter, leases, balancer, .. } = progress;
+            plan.orders.extend(converter.plan((&groups, next), &situation, leases, balancer));
+        }
         for (node, task) in plan.orders {
             progress.outbox.put(node, Order { mark: round.mark, task, token: None }, now);
         }
@@ -346,9 +386,26 @@ impl RepairState {
         }
         // Losses that this leader does not know yet are read without a pause. Otherwise the next round starts when new
         // node health arrives.
-        if seeks_confined || self.progress.agenda.is_urgent() || self.progress.page_of_moves().is_some() {
+        if seeks_confined || self.progress.agenda.is_urgent() || self.progress.pages_to_search() != [None, None] {
             self.read(me);
         }
+        self.advance_coding(me);
+    }
+
+    /// Writes the steps of erasure coding that are due to the log, one entry at a time.
+    fn advance_coding(&mut self, me: &ActorRef<RepairMessage>) {
+        let RepairProgress { seen: Some(seen), converter, advancing: advancing @ None, .. } = &mut self.progress else {
+            return;
+        };
+        let Some(command) = converter.next_command(&seen.nodes) else { return };
+        let (raft, me) = (self.arguments.raft.clone(), me.clone());
+        let write = async move {
+            if let Err(refusal) = raft.write(command).await {
+                tracing::debug!(%refusal, "steps of erasure coding were not recorded, and are planned again");
+            }
+            let _ = me.send_message(RepairMessage::Advanced);
+        };
+        *advancing = Some(self.arguments.scope.spawn(write).owned());
     }
 
     /// Replies to a heartbeat with the orders for this storage node, unless the caller no longer waits for the reply.
@@ -373,11 +430,13 @@ impl RepairState {
         receipts
     }
 
-    fn alive_without_copies_to(&self, node: NodeId) -> BTreeSet<NodeId> {
+    fn alive_without_copies_to(&self, node: NodeId) -> OtherNodes {
         let is_target = self.progress.leases.busy(node).takes > 0;
         let seen = self.progress.seen.iter().filter(|seen| seen.listened && !is_target);
+        let has_six_hosts =
+            self.progress.converter.has_parity() && seen.clone().any(|seen| needs_six_hosts(&seen.nodes));
         let nodes = seen.flat_map(|seen| &seen.nodes).filter(|(_, facts)| facts.is_in_service());
-        nodes.map(|(node, _)| *node).collect()
+        OtherNodes { alive: nodes.map(|(node, _)| *node).collect(), has_six_hosts }
     }
 
     fn recorded(&mut self, node: NodeId, receipts: &[Receipt], me: &ActorRef<RepairMessage>) {
@@ -389,7 +448,10 @@ impl RepairState {
             progress.bytes_made += made.unwrap_or(0);
             let was_ordered = receipt.mark != OrderMark::NONE;
             progress.orders_failed += u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
-            progress.backlog.hurry((receipt.chunk.blob.number, receipt.chunk.index.group()), now);
+            if receipt.outcome == OrderOutcome::Disagrees {
+                tracing::error!(%node, chunk = %receipt.chunk, "a node has computed other bytes for a member of a stripe; check its memory");
+            }
+            progress.backlog.hurry((receipt.chunk.blob.number, receipt.chunk.index.group().data()), now);
         }
         self.read(me);
     }
@@ -495,6 +557,16 @@ impl Actor for RepairScheduler {
             RepairMessage::Judge(receipts, judged) => drop(judged.send(state.judge(receipts))),
             RepairMessage::Alive(node, alive) => drop(alive.send(state.alive_without_copies_to(node))),
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
+            RepairMessage::Encoded(node, group, checksums) => {
+                if state.progress.leases.settle_encoding(group, node) {
+                    state.progress.converter.handle_encoded(group, node, checksums);
+                    state.advance_coding(&me);
+                }
+            }
+            RepairMessage::Advanced => {
+                state.progress.advancing = None;
+                state.advance_coding(&me);
+            }
             RepairMessage::Summary(layout, port) => {
                 let RepairProgress { agenda, backlog, .. } = &state.progress;
                 let _ = port.send((state.summary(), agenda.spread(&layout, backlog)));

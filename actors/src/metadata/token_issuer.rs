@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Issues tokens for all registered storage nodes.
+#[derive(Clone)]
 pub struct TokenIssuer {
     nodes: Arc<StorageNodes>,
     now: ClusterTime,
@@ -65,14 +66,14 @@ impl TokenIssuer {
     /// Returns the addresses of these storage nodes, and a token to read this blob from each. The tokens expire after
     /// [`READ_TOKEN_MS`], because storage nodes do not know when a grant is withdrawn.
     pub fn readable(
-        self,
+        &self,
         blob: BlobId,
         nodes: impl IntoIterator<Item = NodeId>,
         client: &str,
     ) -> (Vec<NodeAddress>, Vec<Token>) {
         let nodes = self.addresses(nodes);
         let expires = self.now.plus(Duration::from_millis(READ_TOKEN_MS));
-        let tokens = self.until(expires).issue_all(&nodes, &Permission::Read { client, blob });
+        let tokens = self.clone().until(expires).issue_all(&nodes, &Permission::Read { client, blob });
         (nodes, tokens)
     }
 

@@ -12,6 +12,7 @@ use crate::runtime::meter::Meter;
 use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::{check, held, primary_write, read, replica_write};
+use dfs_core::id::Role;
 use dfs_core::limit::{
     COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX, REPLICA_WRITES_MAX,
     STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
@@ -93,7 +94,8 @@ impl ChunkStoreState {
         let (replica_writes, checks) = (self.replica_writes.clone(), self.checks.clone());
         admitted.serve(&self.node.scope, move |inbound| async move {
             let peer = inbound.peer.clone();
-            let is_transfer = [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method);
+            let is_transfer =
+                [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method) && peer.role != Role::Storage;
             let _transfer = (inbound.service == Service::Chunks && is_transfer).then(|| node.clients.begin());
             // Without the boxes, every request would copy the largest of the futures.
             match (inbound.service, inbound.method) {

@@ -351,7 +351,7 @@ impl HeartbeatArguments {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
-            Report::Copies { .. } | Report::Written { .. } | Report::Receipt { .. } => false,
+            Report::Copies { .. } | Report::Written { .. } | Report::Receipt { .. } | Report::Encoded { .. } => false,
         };
         let reports = reports.batch(is_obsolete);
         // Copies count as pending until the leader has received the report about them.

@@ -12,8 +12,9 @@ mod queue;
 
 use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
-use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to};
+use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to, send_computed};
 use crate::storage::transfer::read_back::read_back_from_disk;
+use crate::storage::transfer::rebuild::{encode, rebuild};
 use dfs_core::backoff::Backoff;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, NodeId};
@@ -28,7 +29,7 @@ use dfs_engine::chunk_store::RecordKey;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
-use queue::{CopyKey, CopyOrigin, CopyQueue, QueuedCopy};
+use queue::{CopyKey, CopyOrigin, CopyQueue, CopyWork, QueuedCopy};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,21 +78,28 @@ impl ReplicatorHandle {
         let deadline = Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS);
         let CopyJob { chunk, epoch, target, permit } = copy;
         let (target, permit, origin) = (Some(target), Some(permit), CopyOrigin::Upload { length });
-        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin });
+        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin, work: CopyWork::Stored });
     }
 
     /// Queues a copy or a verification that the metadata leader has ordered.
     pub fn order(&self, Order { mark, task, token }: Order) {
         let deadline = Instant::now() + Duration::from_millis(ORDER_WITHIN_MS);
-        let (chunk, epoch, target, checksum, copy, is_urgent) = match task {
-            OrderTask::Copy { chunk, epoch, checksum, address, copy, is_urgent } => {
-                (chunk, epoch, Some(NodeAddress { node: copy.target, address }), checksum, Some(copy), is_urgent)
+        let (chunk, epoch, copy) = task.key();
+        let (checksum, address, is_urgent, work) = match task {
+            OrderTask::Copy { checksum, address, is_urgent, .. } => {
+                (checksum, Some(address), is_urgent, CopyWork::Stored)
             }
-            OrderTask::Verify { chunk, epoch, checksum } => (chunk, epoch, None, checksum, None, false),
+            OrderTask::Verify { checksum, .. } => (checksum, None, false, CopyWork::Stored),
+            OrderTask::Rebuild { checksum, address, is_urgent, sources, .. } => {
+                (checksum, Some(address), is_urgent, CopyWork::Rebuild(sources.into()))
+            }
+            // Its checksums are not known yet.
+            OrderTask::Encode { stripes, .. } => (Digest([0; 32]), None, false, CopyWork::Encode(stripes)),
         };
+        let target = copy.zip(address).map(|(copy, address)| NodeAddress { node: copy.target, address });
         let permit = token.map(|token| CopyPermit::Order { checksum, token });
         let origin = CopyOrigin::Order { mark, copy, is_urgent };
-        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin });
+        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin, work });
     }
 
     fn add(&self, copy: QueuedCopy) {
@@ -178,6 +186,7 @@ impl ReplicatorState {
             }
             outcome => {
                 match &outcome {
+                    Ok(_) if matches!(copy.work, CopyWork::Encode(_)) => tracing::info!(%chunk, "parity is computed"),
                     Ok(_) => tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable"),
                     Err(error) => tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up"),
                 }
@@ -199,6 +208,7 @@ impl ReplicatorState {
                     self.node.reports.add(Report::Copies { report, proofs });
                 }
             }
+            CopyOrigin::Order { .. } if matches!(copy.work, CopyWork::Encode(_)) => {}
             CopyOrigin::Order { mark, copy, .. } => {
                 let proof = outcome.as_ref().map(|written| written.proof).unwrap_or_default();
                 if let Some(outcome) = order_outcome(outcome) {
@@ -213,6 +223,12 @@ impl ReplicatorState {
 /// Copies a chunk to another node, or verifies this node's own copy. Returns the confirmation of the node with the copy.
 async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
     let QueuedCopy { chunk, epoch, checksum, .. } = *copy;
+    if let CopyWork::Encode(stripes) = &copy.work {
+        let (group, encoded) =
+            ((chunk.blob.number, chunk.index.group().data()), Box::pin(encode(node, chunk.blob, stripes)).await);
+        node.reports.add(Report::Encoded { group, checksums: encoded.as_ref().cloned().unwrap_or_default() });
+        return encoded.map(|_| ReplicaWritten { checksum, proof: CopyProof::default() });
+    }
     let Some(target) = copy.target else {
         let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
         let found = node.scope.timeout(VERIFY_WITHIN, found).await.unwrap_or(Err(Refusal::ChunkUnreadable));
@@ -221,7 +237,13 @@ async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, C
         return Ok(ReplicaWritten { checksum, proof: CopyProof::default() });
     };
     let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
-    copy_to(node, CopyJob { chunk, epoch, target, permit }, None).await
+    let job = CopyJob { chunk, epoch, target, permit };
+    match &copy.work {
+        CopyWork::Rebuild(sources) => {
+            send_computed(node, job, &Box::pin(rebuild(node, chunk, checksum, sources)).await?).await
+        }
+        CopyWork::Stored | CopyWork::Encode(_) => copy_to(node, job, None).await,
+    }
 }
 
 /// Converts the result of an order for the report to the metadata leader.
@@ -233,6 +255,7 @@ fn order_outcome(outcome: Result<ReplicaWritten, CopyError>) -> Option<OrderOutc
         Err(CopyError::Source(Refusal::ChunkMissing)) => OrderOutcome::SourceMissing,
         Err(CopyError::Source(Refusal::ChunkDamaged)) => OrderOutcome::SourceDamaged,
         Err(CopyError::Source(Refusal::ChunkUnreadable)) => OrderOutcome::SourceUnreadable,
+        Err(CopyError::Disagrees) => OrderOutcome::Disagrees,
         // If this node is stopping or its disk has failed, the error does not show whether the copy is intact.
         Err(CopyError::Source(_)) => return None,
         // The leader orders the copy again, with a new token.

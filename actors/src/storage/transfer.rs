@@ -9,6 +9,7 @@
 //! - [`copy`]: sends a stored chunk to another storage node.
 //! - [`read`]: sends the bytes of a stored chunk to a client.
 //! - [`read_back`]: verifies the checksum of a stored chunk.
+//! - [`rebuild`]: computes members of a stripe from others.
 //! - [`check`]: verifies stored chunks for a client.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
 //!
@@ -21,6 +22,7 @@ pub mod held;
 pub mod primary_write;
 pub mod read;
 pub mod read_back;
+pub mod rebuild;
 pub mod replica_write;
 
 use crate::storage::storage_node::StorageNode;

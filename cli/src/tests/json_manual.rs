@@ -16,7 +16,7 @@ use dfs_client::report::{
     SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
     UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
 };
-use dfs_client::report::{DifferenceReport, MirrorReport, MirrorVerifyReport, SnapshotRootReport};
+use dfs_client::report::{DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, SnapshotRootReport};
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
@@ -105,6 +105,7 @@ fn sections() -> Vec<Section> {
         Section::new("certs list").prints::<CredentialReport>("One line per credential."),
         Section::new("snapshot list").prints::<SnapshotRootReport>("One line per directory."),
         Section::new("snapshot diff").prints::<DifferenceReport>("One line per difference, by name."),
+        Section::new("erasure status").prints::<ErasureReport>("One object."),
         Section::new("mirror status").prints::<MirrorReport>("One line per directory."),
         Section::new("mirror verify").prints::<MirrorVerifyReport>("One object."),
         Section::new("purge").prints::<PurgeReport>("One line."),

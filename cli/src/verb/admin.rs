@@ -2,6 +2,7 @@
 
 pub mod dashboard;
 pub mod df;
+pub mod erasure;
 pub mod events;
 pub mod fsck;
 pub mod give_up;

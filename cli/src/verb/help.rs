@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Manage files",
         &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "snapshot", "purge", "replication"],
     ),
-    ("Manage space", &["du", "quota", "abort"]),
+    ("Manage space", &["du", "quota", "erasure", "abort"]),
     ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
     (

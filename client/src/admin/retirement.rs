@@ -5,6 +5,7 @@ use crate::error::{ClientError, Subject};
 use crate::failure::{Failure, FailureKind};
 use crate::joining::Joining;
 use dfs_core::capacity::{self, NodeSpace};
+use dfs_core::erasure::SpreadShortage;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -88,6 +89,13 @@ impl Admin {
             Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
         };
         let staying = all.iter().filter(|info| info.mode.stays());
+        let others = staying.clone().filter(|info| !nodes.contains(&info.address.node));
+        if let Some(shortage) = SpreadShortage::of(&Vec::from_iter(others.map(|info| info.location.domains())))
+            && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
+        {
+            return Err(Failure::new(FailureKind::Refused, format!("the coded data would not fit: {shortage}"))
+                .hint("add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for the copies"));
+        }
         let before = staying.filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node));
         let Some(lacking) = capacity::lacking_room(before.filter_map(space).collect(), nodes, replication) else {
             return Ok(());

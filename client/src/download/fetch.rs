@@ -3,15 +3,16 @@
 //! [`Race`] decides which replicas are read. If a read fails, another replica is tried. If a read is late, the next
 //! replica is read too; the first one to deliver wins, and the other reads are cancelled. If all replicas fail, the
 //! client asks the metadata leader again where the chunk is, because a repair may have moved it. Reads that all make
-//! progress are [compared](super::comparison).
+//! progress are [compared](super::comparison). A chunk with parity has one more way to be read: it can be [decoded](super::stripe).
 //!
 //! Each additional read needs memory from the budget of the transfer. If none is free, the read that has made no
 //! progress for the longest time is aborted, and the new read uses its memory.
 
 use super::comparison::Comparison;
-use super::locations::{Location, Locations};
+use super::locations::{Location, Locations, STRIPE};
 use super::race::{ExtraRead, Race, RaceStep};
 use super::replica::{ReadProgress, read_replica};
+use super::stripe::decode_part;
 use crate::context::ClientContext;
 use crate::error::{ClientError, TransferFailure};
 use crate::hedging::ReadPatience;
@@ -95,6 +96,7 @@ pub(super) async fn fetch_part(
         let again = Box::pin(Locations::of(client, (inode, blob), index.group(), 1)).await?;
         location = again.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
     }
+    failures.remove(&STRIPE);
     Err(ClientError::ChunkUnreadable { chunk: location.chunk, attempts: failures.into_iter().collect() })
 }
 
@@ -147,14 +149,21 @@ async fn race_once(
                 {
                     stop.abort();
                     race.give_up(node);
-                    client.peer_health.record_overtaken(node);
+                    record_overtaken(client, node, false);
                 }
                 let progress = Arc::new(ReadProgress::new(stopwatch.clone()));
                 let (stop, registration) = AbortHandle::new_pair();
                 running.insert(replica.0, (Arc::clone(&progress), stop));
                 let reading = async move {
                     let begun = client.world.scope.stopwatch();
-                    let read = read_replica(client, target, location, replica, progress).await;
+                    let read = match location.stripe.as_ref().filter(|_| replica.0 == STRIPE) {
+                        Some(stripe) => Box::pin(decode_part(client, (target, location.checksum), stripe, &progress))
+                            .await
+                            .map(|bytes| (bytes, None)),
+                        None => read_replica(client, target, location, replica, progress)
+                            .await
+                            .map(|(bytes, it)| (bytes, Some(it))),
+                    };
                     (replica.0, read.map_err(|failure| failure.explained(&begun)))
                 };
                 reads.push(Abortable::new(Box::pin(reading), registration));
@@ -175,21 +184,37 @@ async fn race_once(
                 watch(&mut race, &running);
                 for slow in race.overtaken_by(node, now) {
                     tracing::debug!(chunk = %location.chunk, node = %slow, by = %node, "another replica was faster");
-                    client.peer_health.record_overtaken(slow);
+                    record_overtaken(
+                        client,
+                        slow,
+                        node == STRIPE && running.get(&slow).is_some_and(|(it, _)| it.received() == 0),
+                    );
                 }
-                client.peer_health.record_read(node, &timing);
-                client.hedging.record_read(&timing);
+                if let Some(timing) = timing {
+                    client.peer_health.record_read(node, &timing);
+                    client.hedging.record_read(&timing);
+                }
                 return Some(bytes);
             }
             Err(failure) => {
                 tracing::info!(chunk = %location.chunk, %node, %failure, "could not read a replica; trying the next");
-                if is_fault_of_node(&failure) {
+                if node != STRIPE && is_fault_of_node(&failure) {
                     client.peer_health.record_failure(node);
                 }
                 failures.insert(node, failure);
                 race.handle_failed(node);
             }
         }
+    }
+}
+
+/// Records that another read was faster. A node that `is_silent` for a whole decoding counts as failed, because only then are its other
+/// chunks decoded at once.
+fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
+    match node {
+        STRIPE => {}
+        _ if is_silent => client.peer_health.record_failure(node),
+        _ => client.peer_health.record_overtaken(node),
     }
 }
 
@@ -229,7 +254,7 @@ fn is_better(ranks: &BTreeMap<NodeId, PeerRank>, late: &[NodeId], next: NodeId) 
 }
 
 /// True if the failure concerns the whole storage node, not only this chunk.
-fn is_fault_of_node(failure: &TransferFailure) -> bool {
+pub(super) fn is_fault_of_node(failure: &TransferFailure) -> bool {
     match failure {
         TransferFailure::Call(CallError::Refused(refusal)) => {
             matches!(refusal, Refusal::Stopping | Refusal::StoreFailed | Refusal::Internal)

@@ -6,6 +6,7 @@ use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::peer_health::PeerRank;
 use dfs_core::checksum::Digest;
+use dfs_core::erasure::Stripe;
 use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::token::Token;
 use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
@@ -23,6 +24,21 @@ pub(super) struct Location {
     pub(super) checksum: Digest,
     /// The storage nodes that hold the chunk, in the order in which to try them.
     pub(super) replicas: Vec<Replica>,
+    /// Present if the chunk can be decoded. `replicas` then also has [`STRIPE`].
+    pub(super) stripe: Option<Box<StripeLocation>>,
+}
+
+/// Stands for the other members of its stripe among the replicas of a chunk, so that decoding races against them by the same rules.
+pub(super) const STRIPE: NodeId = NodeId(u64::MAX);
+
+/// Where the other members of the stripe of a chunk are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StripeLocation {
+    pub(super) stripe: Stripe,
+    /// The number of the chunk itself.
+    pub(super) member: usize,
+    /// The others that have a copy, with their numbers, in the order in which to try them.
+    pub(super) others: Vec<(usize, Location)>,
 }
 
 /// How to read from a storage node.
@@ -92,11 +108,38 @@ impl Locations {
     /// lists as slow or failed come last.
     pub(super) fn find(&self, index: ChunkIndex, ranks: &BTreeMap<NodeId, PeerRank>) -> Option<Location> {
         let group = self.groups.get(&index.group())?;
-        let known = group.chunks.get(index.slot() as usize)?;
-        let nodes = order_replicas(group.blob.number, index, &group.holders, ranks);
+        let mut location = self.find_copies(group, index, ranks)?;
+        let Some(parity) = group.parity.as_ref().filter(|parity| parity.shape.is_sound()) else {
+            return Some(location);
+        };
+        let (stripe, member) = parity.shape.stripe_of(index);
+        let other =
+            |it| Some((it, self.find_copies(group, stripe.chunk(it), ranks).filter(|it| !it.replicas.is_empty())?));
+        let mut others = Vec::from_iter(stripe.members().filter(|it| *it != member).filter_map(other));
+        let rank = |(node, _): &Replica| ranks.get(node).copied().unwrap_or_default();
+        others.sort_by_key(|(_, location)| location.replicas.first().map(rank));
+        if others.len() >= stripe.members_needed() {
+            // Four reads cost more than one from a slow node, but less than waiting for one that has failed.
+            let place = location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
+            location.replicas.insert(place, (STRIPE, None));
+            location.stripe = Some(Box::new(StripeLocation { stripe, member, others }));
+        }
+        Some(location)
+    }
+
+    /// Returns the location of a data or parity chunk of a group, without its stripe.
+    fn find_copies(
+        &self,
+        group: &GroupLocations,
+        index: ChunkIndex,
+        ranks: &BTreeMap<NodeId, PeerRank>,
+    ) -> Option<Location> {
+        let chunks = group.parity.as_ref().filter(|_| index.group().is_parity()).map_or(&group.chunks, |it| &it.chunks);
+        let known = chunks.get(index.slot() as usize)?;
+        let nodes = order_replicas(group.blob.number, index, group.holders_beside(index), ranks);
         let replicas = nodes.into_iter().map(|node| (node, self.nodes.get(&node).copied())).collect();
         let chunk = ChunkId { blob: group.blob, index };
-        Some(Location { chunk, epoch: known.epoch, checksum: known.checksum, replicas })
+        Some(Location { chunk, epoch: known.epoch, checksum: known.checksum, replicas, stripe: None })
     }
 }
 
@@ -125,6 +168,7 @@ mod tests {
                     verified: ChunkMask(0),
                 })
                 .collect(),
+            parity: None.into(),
         };
         GroupPage {
             groups: groups.iter().map(locations).collect(),

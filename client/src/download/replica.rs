@@ -33,12 +33,23 @@ pub(super) struct ReadProgress {
     /// Microseconds from `begun` to the last progress.
     last: AtomicU64,
     arrived: AtomicBool,
+    /// The decoding that this read is an input of.
+    whole: Option<Arc<ReadProgress>>,
 }
 
 impl ReadProgress {
     pub(super) fn new(stopwatch: Stopwatch) -> ReadProgress {
         let (received, last, arrived) = Default::default();
-        ReadProgress { begun: stopwatch.now(), stopwatch, received, last, arrived }
+        ReadProgress { begun: stopwatch.now(), stopwatch, received, last, arrived, whole: None }
+    }
+
+    /// Creates the progress of a read whose progress also counts for `whole`.
+    pub(super) fn part_of(whole: &Arc<ReadProgress>) -> ReadProgress {
+        ReadProgress { whole: Some(Arc::clone(whole)), ..ReadProgress::new(whole.stopwatch.clone()) }
+    }
+
+    pub(super) fn set_received(&self, bytes: u32) {
+        self.received.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns the number of bytes that have arrived.
@@ -63,6 +74,7 @@ impl ReadProgress {
     fn moved(&self) {
         let micros = u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.last.store(micros, Ordering::Relaxed);
+        self.whole.iter().for_each(|whole| whole.moved());
     }
 }
 
@@ -146,7 +158,7 @@ impl ReplicaRead {
             // One wait can deliver many packets. Reading the clock for each would cost more than copying it.
             if !exchange.has_more() {
                 progress.moved();
-                progress.received.store(bytes.len() as u32, Ordering::Relaxed);
+                progress.set_received(bytes.len() as u32);
             }
         }
         let trailer: ReadTrailer = exchange.receive_message().await?;

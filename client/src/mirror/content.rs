@@ -219,7 +219,7 @@ impl FileChange for RemoteCopy<'_> {
         };
         let (source, file) = (Arc::clone(&self.walk.source.client), FileRevision::new(self.wanted.clone()));
         let reader = FileReader::new(source, file, GroupPage::default(), spans, &DownloadRequest::default());
-        let (size_hint, chunk_size) = (Some(reader.remaining()), self.wanted.chunk_size);
+        let (size_hint, chunk_size) = (Some(reader.remaining()), Some(self.wanted.chunk_size));
         let request = StageRequest { size_hint, chunk_size, progress: self.walk.progress, ..StageRequest::new(target) };
         upload::stage(&self.walk.target.client, ReaderSource(reader), request).await.map_err(|error| match error {
             ClientError::Source(error) => MirrorError::Source(error.downcast().unwrap_or_else(ClientError::Source)),

@@ -34,6 +34,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         ("space", space(summary)),
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
+        ("erasure", summary.coding.map(super::coding_line).unwrap_or_default()),
         ("domains", domains(summary)),
         ("balance", words::balance_progress(&summary.repair)),
         ("backups", backups(summary)),

@@ -34,25 +34,44 @@ pub struct GroupReport {
     pub epoch: Epoch,
     /// The chunks, in their order.
     pub chunks: Vec<ChunkReport>,
+    /// With parity `building`, `coded` or `leaving`, and otherwise `copies`.
+    pub stage: &'static str,
+    /// The parity chunks: two for every four chunks.
+    pub parity: Vec<ChunkReport>,
 }
 
 impl GroupReport {
     /// Describes a group of a blob that has `blob_size` bytes.
     #[must_use]
     pub fn new(group: &GroupLocations, blob_size: u64, chunk_size: ChunkSize) -> GroupReport {
-        let chunks = (0_u32..).zip(&group.chunks).map(|(slot, chunk)| {
-            let (index, holders) = (group.group.chunk(slot), group.holders.iter());
-            ChunkReport {
-                chunk: index,
-                epoch: chunk.epoch,
-                size_bytes: chunk_size.chunk_length(blob_size, u64::from(index.0)),
-                checksum: chunk.checksum.to_string(),
-                holders: holders.clone().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
-                verified: holders.filter(|holder| holder.verified.has(slot)).map(|holder| holder.node).collect(),
-            }
-        });
-        GroupReport { blob: group.blob.number, group: group.group, epoch: group.epoch, chunks: chunks.collect() }
+        let chunks = chunk_reports(group, |index| chunk_size.chunk_length(blob_size, index.0.into()));
+        let parity = group.parity.as_ref().zip(group.parity_group());
+        GroupReport {
+            blob: group.blob.number,
+            group: group.group,
+            epoch: group.epoch,
+            chunks,
+            stage: group.parity.as_ref().map_or("copies", |parity| parity.stage.word()),
+            parity: parity
+                .map(|(it, group)| chunk_reports(&group, |index| it.shape.chunk_length(index)))
+                .unwrap_or_default(),
+        }
     }
+}
+
+fn chunk_reports(group: &GroupLocations, length: impl Fn(ChunkIndex) -> u32) -> Vec<ChunkReport> {
+    let chunks = (0_u32..).zip(&group.chunks).map(|(slot, chunk)| {
+        let (index, holders) = (group.group.chunk(slot), group.holders.iter());
+        ChunkReport {
+            chunk: index,
+            epoch: chunk.epoch,
+            size_bytes: length(index),
+            checksum: chunk.checksum.to_string(),
+            holders: holders.clone().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
+            verified: holders.filter(|holder| holder.verified.has(slot)).map(|holder| holder.node).collect(),
+        }
+    });
+    chunks.collect()
 }
 
 /// A chunk and its replicas.

@@ -4,6 +4,7 @@ use crate::Client;
 use crate::failure::Failure;
 use crate::naming::remote_path::RemotePath;
 use crate::report::rfc3339;
+use dfs_core::id::ChunkIndex;
 use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::unit::{ByteCount, ChunkSize};
@@ -108,10 +109,23 @@ pub async fn for_each_group(
 /// Formats a group (up to 16 consecutive chunks on the same storage nodes): one line for the group, and one for each
 /// chunk.
 pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
-    let mut text = format!("group {} of blob {} (epoch {})\n", group.group, blob.number, group.epoch);
+    let stage = group.parity.as_ref().map(|parity| format!("; 4+2, {}", parity.stage.word())).unwrap_or_default();
+    let mut text = format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
+    text += &chunk_lines(group, |index| {
+        (format!("{}:{index}", blob.number), blob.chunk_size.chunk_length(blob.size, index.0.into()))
+    });
+    if let Some((parity, group)) = group.parity.as_ref().zip(group.parity_group()) {
+        text += &chunk_lines(&group, |index| (format!("parity {}", index.slot()), parity.shape.chunk_length(index)));
+    }
+    text
+}
+
+/// Returns one line for each chunk of a group. `describe` returns its name and its length.
+fn chunk_lines(group: &GroupLocations, describe: impl Fn(ChunkIndex) -> (String, u32)) -> String {
+    let mut text = String::new();
     for (slot, chunk) in (0_u32..).zip(&group.chunks) {
-        let index = group.group.chunk(slot);
-        let size = ByteCount(u64::from(blob.chunk_size.chunk_length(blob.size, u64::from(index.0)))).to_string();
+        let (name, length) = describe(group.group.chunk(slot));
+        let size = ByteCount(length.into()).to_string();
         let holders = group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
             let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
             format!("{}{remark}", NodeName::storage(holder.node))
@@ -119,7 +133,7 @@ pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
         let holders: Vec<String> = holders.collect();
         let holders = if holders.is_empty() { "no node".to_owned() } else { holders.join(", ") };
         let checksum: String = chunk.checksum.to_string().chars().take(12).collect();
-        text += &format!("  {:<10} {size:>9}  {checksum}…  {holders}\n", format!("{}:{index}", blob.number));
+        text += &format!("  {name:<10} {size:>9}  {checksum}…  {holders}\n");
     }
     text
 }

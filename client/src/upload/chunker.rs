@@ -31,7 +31,8 @@ pub(super) struct Chunk {
 pub(super) struct Chunker<S> {
     source: S,
     scope: Scope,
-    chunk_size: ChunkSize,
+    /// It can change until the first chunk is read.
+    pub(super) chunk_size: ChunkSize,
     pub(super) budget: MemoryBudget,
     next: u64,
     given: u64,

@@ -15,8 +15,9 @@ pub struct UploadRequest<'a> {
     pub name: FileName,
     /// Expected size in bytes, for a source of unknown size. This is only a hint.
     pub size_hint: Option<u64>,
-    /// Size of the chunks into which the file is split. The last chunk may be smaller.
-    pub chunk_size: ChunkSize,
+    /// Size of the chunks into which the file is split. The last chunk may be smaller. The default is 4 MiB, or
+    /// less while erasure coding is on, so that the chunks fill their stripes.
+    pub chunk_size: Option<ChunkSize>,
     /// Number of copies of each chunk. `None` uses that of the directory, or of the cluster.
     pub replication: Option<u8>,
     /// The modification time and permissions of the new file, usually those of the source.
@@ -55,8 +56,9 @@ pub struct StageRequest<'a> {
     pub target: UploadTarget,
     /// Expected size in bytes, for a source of unknown size. This is only a hint.
     pub size_hint: Option<u64>,
-    /// Size of the chunks into which the bytes are split. The last chunk may be smaller.
-    pub chunk_size: ChunkSize,
+    /// Size of the chunks into which the bytes are split. The last chunk may be smaller. The default is 4 MiB, or
+    /// less while erasure coding is on, so that the chunks fill their stripes.
+    pub chunk_size: Option<ChunkSize>,
     /// Number of copies of each chunk. `None` uses that of the target.
     pub replication: Option<u8>,
     /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
@@ -72,13 +74,17 @@ pub struct StageRequest<'a> {
 }
 
 impl StageRequest<'_> {
+    pub(super) fn chunk_size(&self) -> ChunkSize {
+        self.chunk_size.unwrap_or_default()
+    }
+
     /// Creates a request with default options.
     #[must_use]
     pub fn new(target: UploadTarget) -> Self {
         StageRequest {
             target,
             size_hint: None,
-            chunk_size: ChunkSize::default(),
+            chunk_size: None,
             replication: None,
             parallel: None,
             memory: None,
@@ -108,7 +114,7 @@ impl UploadRequest<'_> {
         UploadRequest {
             name,
             size_hint: None,
-            chunk_size: ChunkSize::default(),
+            chunk_size: None,
             replication: None,
             attributes: attributes.into(),
             replace: Replace::Never,

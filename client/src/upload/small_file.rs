@@ -24,7 +24,7 @@ const TIME_MAX: Duration = Duration::from_millis(SMALL_FILE_MS);
 pub(super) fn is_small(request: &StageRequest<'_>, said: Option<u64>, first: &Chunk) -> bool {
     let length = first.sums.length;
     // A pipe has ended if it did not fill the chunk.
-    let is_whole = said.map_or(length < request.chunk_size.bytes(), |said| said == u64::from(length));
+    let is_whole = said.map_or(length < request.chunk_size().bytes(), |said| said == u64::from(length));
     is_whole && length <= SMALL_FILE_BYTES_MAX
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn stage(
     chunk: &Chunk,
     patience: Duration,
 ) -> Result<Option<StagedUpload>, ClientError> {
-    let (chunk_size, size) = (request.chunk_size, chunk.sums.length);
+    let (chunk_size, size) = (request.chunk_size(), chunk.sums.length);
     // The chunk shares a limited bandwidth with others, and would be sent again if it missed its time.
     if client.sending.pacer.as_ref().is_some_and(|pacer| 4 * pacer.time_for(size.into()) > TIME_MAX) {
         return Ok(None);

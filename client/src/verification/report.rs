@@ -1,10 +1,12 @@
 //! The results of a verification.
 
+use dfs_core::erasure::CodingStage;
+use dfs_core::id::ChunkIndex;
 use dfs_core::id::{InodeId, NodeId};
 use dfs_core::mask::ChunkMask;
 use dfs_core::name::FileName;
 use dfs_core::wire::chunk::CopyState;
-use dfs_core::wire::metadata::{GroupLocations, KeeperKind, KeeperRole};
+use dfs_core::wire::metadata::{GroupLocations, KeeperKind, KeeperRole, ParityLocations};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -247,6 +249,44 @@ impl CheckedGroup {
         }
     }
 
+    /// Like [`CheckedGroup::new`] for a group and its parity. A chunk without an intact copy is lost only if it cannot be decoded.
+    pub(super) fn of_stripes(
+        groups: [&GroupLocations; 2],
+        replication: u8,
+        holders: &[Vec<CheckedHolder>; 2],
+        is_given_up: bool,
+    ) -> CheckedGroup {
+        let Some(&ParityLocations { stage, shape, .. }) = groups[0].parity.as_ref() else {
+            return CheckedGroup::default();
+        };
+        let wanted =
+            [if stage == CodingStage::Coded { 1 } else { replication }, (stage != CodingStage::Leaving).into()];
+        let [data, parity] = [0, 1].map(|at| {
+            CheckedGroup::new(groups[at], wanted[at], &holders[at], |slot| {
+                shape.chunk_length(groups[at].group.chunk(slot))
+            })
+        });
+        let may_be_intact = |chunk: ChunkIndex, node: NodeId| {
+            let at = usize::from(chunk.group().is_parity());
+            let expected = groups[at].chunks.get(chunk.slot() as usize).map(|chunk| chunk.checksum);
+            let mut states = holders[at].iter().filter(|holder| holder.node == node).flat_map(|holder| &holder.states);
+            states.find(|(slot, _)| *slot == chunk.slot()).is_some_and(|(_, state)| match state {
+                Some(CopyState::Intact { checksum }) => Some(*checksum) == expected,
+                Some(CopyState::Damaged | CopyState::Missing) => false,
+                Some(CopyState::Unreadable) | None => true,
+            })
+        };
+        let chunks = (0..shape.data_chunks()).map(|slot| groups[0].group.chunk(slot));
+        let lost = chunks.filter(|chunk| groups[0].worth_in_copies(*chunk, may_be_intact) == 0).count() as u64;
+        CheckedGroup {
+            lost_chunks: if is_given_up { 0 } else { lost },
+            given_up_chunks: if is_given_up { lost } else { 0 },
+            copies_to_make: data.copies_to_make + parity.copies_to_make,
+            nodes: if is_given_up && lost > 0 { Vec::new() } else { [data.nodes, parity.nodes].concat() },
+            ..data
+        }
+    }
+
     /// Like [`CheckedGroup::new`] for a keeper that is given up. Chunks without an intact copy are only counted.
     pub(super) fn without_lost(
         group: &GroupLocations,
@@ -289,6 +329,7 @@ mod tests {
             verified: ChunkMask::EMPTY,
         };
         let group = GroupLocations {
+            parity: None.into(),
             blob: BlobId { number: BlobNumber(1), random: 2 },
             group: GroupIndex(0),
             epoch: Epoch::FIRST,

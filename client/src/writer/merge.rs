@@ -250,7 +250,7 @@ pub(super) async fn stage_from_file(
         return Ok(StagedUpload::default());
     }
     let (reading, chunk_size) =
-        (DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() }, file.info.chunk_size);
+        (DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() }, Some(file.info.chunk_size));
     let reader = FileReader::new(Arc::clone(client), file, GroupPage::default(), spans, &reading);
     let request = StageRequest {
         size_hint: Some(reader.remaining()),

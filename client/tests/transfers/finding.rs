@@ -23,7 +23,7 @@ pub fn named(name: &str) -> FileName {
 
 pub fn request(name: &str) -> UploadRequest<'_> {
     let request = UploadRequest::new(FileName::new(name).unwrap(), WallTime(5));
-    UploadRequest { chunk_size: (64_u32 * 1024).try_into().unwrap(), ..request }
+    UploadRequest { chunk_size: (64_u32 * 1024).try_into().ok(), ..request }
 }
 
 pub async fn upload(client: &Client, name: &str, length: usize) -> Result<FileInfo, ClientError> {

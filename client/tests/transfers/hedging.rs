@@ -64,7 +64,7 @@ async fn a_node_that_was_slow_gets_less_work() {
 async fn a_read_that_comes_in_drops_is_overtaken() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let request = UploadRequest { chunk_size: (1024_u32 * 1024).try_into().unwrap(), ..request("file") };
+    let request = UploadRequest { chunk_size: (1024_u32 * 1024).try_into().ok(), ..request("file") };
     client.upload(content(3 << 20), request).await.unwrap();
     // The node never pauses for long, but the whole read would take thirteen seconds.
     cluster.set_fault(NodeId(1), Fault::Trickles(SECOND / 10));

@@ -13,7 +13,7 @@ const CHUNK: usize = 2 * BLOCK_BYTES as usize;
 const LENGTH: usize = 3 * 16 * CHUNK + CHUNK + 9;
 
 async fn put(client: &Client) -> FileInfo {
-    let request = UploadRequest { chunk_size: (2 * BLOCK_BYTES).try_into().unwrap(), ..request("file") };
+    let request = UploadRequest { chunk_size: (2 * BLOCK_BYTES).try_into().ok(), ..request("file") };
     client.upload(content(LENGTH), request).await.unwrap()
 }
 

@@ -380,7 +380,7 @@ impl Blob {
             .map(|(node, held)| GroupHolder { node, held, bad: ChunkMask(0), verified: ChunkMask::EMPTY })
             .collect();
         let placement = &self.groups[&group];
-        GroupLocations { blob: placement.blob, group, epoch: placement.epoch, chunks, holders }
+        GroupLocations { blob: placement.blob, group, epoch: placement.epoch, chunks, holders, parity: None.into() }
     }
 }
 

@@ -16,7 +16,7 @@ const GROUP: usize = 16 * CHUNK;
 const LENGTH: usize = 2 * GROUP + BLOCK + 5;
 
 async fn put(client: &Client) {
-    let request = UploadRequest { chunk_size: (3 * BLOCK_BYTES).try_into().unwrap(), ..request("file") };
+    let request = UploadRequest { chunk_size: (3 * BLOCK_BYTES).try_into().ok(), ..request("file") };
     client.upload(content(LENGTH), request).await.unwrap();
 }
 

@@ -73,3 +73,18 @@ pub const COPIES_AT_ONCE_MAX: usize = 4;
 
 /// Maximum number of health changes that the leader remembers for each storage node.
 pub const HEALTH_HISTORY_MAX: usize = 16;
+
+/// Maximum number of groups whose stage of erasure coding one log entry changes.
+pub const CODING_STEPS_MAX: usize = 64;
+/// Maximum number of groups whose parity one storage node is ordered to compute at once.
+pub const ENCODINGS_PER_NODE_MAX: usize = 2;
+/// Time after which an order to compute parity no longer counts as in progress, in milliseconds.
+pub const ENCODING_LEASE_MS: u64 = 3 * 60 * 1000;
+/// Maximum age of backups of the metadata while erasure coding waits for one, in milliseconds.
+pub const CODING_BACKUP_AGE_MS: u64 = 5 * 60 * 1000;
+/// Time for which a client that cannot decode holds erasure coding back, in milliseconds.
+pub const OLD_CLIENT_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+/// Maximum number of such clients that are recorded.
+pub const OLD_CLIENTS_MAX: usize = 64;
+/// Number of blobs that one request of `erasure status` reads.
+pub const SURVEYED_BLOBS_MAX: usize = 1024;

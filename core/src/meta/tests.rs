@@ -4,6 +4,7 @@ mod access;
 mod boundary;
 mod budget;
 mod client;
+mod coding;
 mod consistency;
 mod copied_range;
 mod copies;

@@ -141,4 +141,6 @@ pub enum OrderOutcome {
     TargetConflicts,
     /// The node that should copy or check the chunk cannot read its copy now. The copy itself may be intact.
     SourceUnreadable,
+    /// The node has computed the chunk from its stripe, and has got another checksum. It exists from format level 2 on.
+    Disagrees,
 }

@@ -9,7 +9,9 @@
 
 use super::plan::WaitReason;
 use super::spread::CONFINED_LIKE_LIVE;
-use super::{FileStatus, GroupFacts, GroupId, KnownNodes};
+use super::stripe::{least_limit, live, staying};
+use super::{CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes};
+use crate::erasure::CodingStage;
 use crate::limit::{
     DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX,
 };
@@ -88,13 +90,15 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         return assessment;
     }
     for chunk in &group.chunks {
-        let live = chunk.live(nodes);
-        let missing = u32::from(group.replication).saturating_sub(live);
+        let worth = group.live_worth(chunk, nodes);
+        let (live, missing) = (worth.copies, worth.missing());
         if live == 0 && removed {
             assessment.removed_without_copy = true;
             continue;
         }
         if missing > 0 {
+            // What a stripe lacks is counted below, once for all its chunks.
+            let missing = if group.is_coded() { 0 } else { missing };
             let bytes = u64::from(missing) * u64::from(chunk.length);
             assessment.chunks_below += 1;
             if let Some(chunks) = assessment.lacking.0.get_mut(live as usize) {
@@ -108,6 +112,9 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
                 assessment.bytes_to_copy += bytes;
             }
         }
+        if group.is_coded() {
+            continue;
+        }
         let is_confined = chunk.is_confined(group.replication, nodes);
         assessment.chunks_confined += u32::from(is_confined);
         if is_confined || live > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
@@ -116,10 +123,37 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         }
         let mut live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
         let touched = live.clone().any(|copy| copy.verified);
-        assessment.unverified |= group.purpose == FileStatus::Visible && touched && live.any(|copy| !copy.verified);
+        assessment.unverified |= group.purpose == FileStatus::Visible
+            && group.coding().is_none()
+            && touched
+            && live.any(|copy| !copy.verified);
         assessment.unverified |= group.has_surplus(chunk, nodes);
     }
+    assess_stripes(group, nodes, &mut assessment);
     assessment
+}
+
+/// Adds what the stripes of a group need.
+fn assess_stripes(group: &GroupFacts, nodes: &KnownNodes, needs: &mut GroupNeeds) {
+    let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
+    for stripe in stripes {
+        needs.unverified |= stripe.needs_checks(coding.stage, group.replication, nodes);
+        needs.unverified |= coding.stage == CodingStage::Building && !coding.is_agreed();
+        if coding.stage != CodingStage::Coded {
+            continue;
+        }
+        let (limit, worth) = (least_limit(nodes), stripe.least_worth(nodes));
+        if worth > 0 && !limit.is_met(&stripe.holders(&staying(nodes))) {
+            needs.fewest_live = Some(needs.fewest_live.map_or(worth, |fewest| fewest.min(worth)));
+        }
+        let is_counted = worth > 0 || !needs.removed;
+        let chosen = limit.assign(&stripe.holders(&live(nodes)));
+        for (member, _) in stripe.members.iter().zip(chosen).filter(|(_, it)| it.is_none() && is_counted) {
+            needs.copies_missing += 1;
+            needs.bytes_missing += u64::from(member.length);
+            needs.bytes_to_copy += if worth > 0 { member.length.into() } else { 0 };
+        }
+    }
 }
 
 /// The blobs in the backlog that lack the most copies.

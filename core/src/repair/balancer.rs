@@ -5,10 +5,13 @@
 
 use super::fill::{Fill, space};
 use super::plan::{has_room, order_copy, source};
+use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
+use super::stripe_plan::is_fresh;
 use super::{
     ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange,
     WaitReason,
 };
+use crate::erasure::CodingStage;
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::location::{self, Domains};
@@ -88,6 +91,14 @@ struct Search {
     after: Option<ScanCursor>,
     /// True if the result may no longer hold at the end: copies have moved, or nodes have changed.
     is_stale: bool,
+}
+
+/// A copy that should be on another node.
+struct Move<'c> {
+    chunk: &'c ChunkFacts,
+    from: NodeId,
+    to: NodeId,
+    reason: CopyReason,
 }
 
 /// Plans moves and deletions of copies. Only the metadata leader has one.
@@ -185,7 +196,16 @@ impl Balancer {
     ) -> Vec<(NodeId, OrderTask)> {
         let Some(mut search) = self.search.take() else { return Vec::new() };
         let (mut orders, mut waits) = (Vec::new(), false);
-        for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone) {
+        for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity()) {
+            if let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) {
+                for stripe in facts.stripes.iter().filter(|_| group.is_coded()) {
+                    match self.plan_member_move(stripe, view, leases) {
+                        Ok(order) => orders.push(order),
+                        Err(why) => waits |= why.is_busy(),
+                    }
+                }
+                continue;
+            }
             // Most chunks of a group are on the same nodes, and need not be compared with all nodes again.
             let mut stays = None;
             // The commit of an open upload may be waiting for a copy in another failure domain.
@@ -223,15 +243,50 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
+        self.check_may_move(chunk, replication, view, leases)?;
+        let is_safe = |before: &[Domains], after: &[Domains]| keeps_spread(replication, before, after);
+        let best = self.best_move(std::slice::from_ref(chunk), &is_safe, view, leases);
+        self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
+    }
+
+    /// Plans a move of one member of a coded stripe. Its members are spread and balanced like the copies of one chunk.
+    fn plan_member_move(
+        &mut self,
+        stripe: &StripeFacts,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
+        stripe.members.iter().try_for_each(|member| self.check_may_move(member, 1, view, leases))?;
+        if stripe.members.iter().any(|member| self.wave.contains_key(&member.chunk)) {
+            return Err(WaitReason::UnderWay);
+        }
+        let limit = least_limit(view.nodes);
+        let is_safe = |_: &[Domains], after: &[Domains]| limit.members_on(after.iter().copied()) == after.len();
+        let best = self.best_move(&stripe.members, &is_safe, view, leases);
+        self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
+    }
+
+    fn check_may_move(
+        &self,
+        chunk: &ChunkFacts,
+        copies: u8,
+        view: &ClusterView<'_>,
+        leases: &OrderLeases,
+    ) -> Result<(), WaitReason> {
         if !self.may_move() || leases.copies() >= REPAIR_COPIES_MAX / 4 {
             return Err(WaitReason::ClusterBusy);
         }
-        if chunk.in_service(view.nodes).count() != usize::from(replication)
-            || leases.of_chunk(chunk.chunk, chunk.epoch).next().is_some()
-        {
-            return Err(WaitReason::UnderWay);
-        }
-        let (from, to, reason) = self.best_move(chunk, replication, view, leases).ok_or(WaitReason::NoTarget)?;
+        let is_settled = chunk.in_service(view.nodes).count() == usize::from(copies)
+            && leases.of_chunk(chunk.chunk, chunk.epoch).next().is_none();
+        if is_settled { Ok(()) } else { Err(WaitReason::UnderWay) }
+    }
+
+    fn order_move(
+        &mut self,
+        Move { chunk, from, to, reason }: Move<'_>,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
         let busy = leases.busy(to);
         // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
         if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length)
@@ -244,7 +299,7 @@ impl Balancer {
         source(chunk, view, leases)?;
         let copies = chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
         let sender = source(&ChunkFacts { copies, ..*chunk }, view, leases).map_err(|_| WaitReason::SourcesBusy)?;
-        let order = order_copy(chunk, (sender, to), (None, reason), view, leases)?;
+        let order = order_copy((chunk, chunk.live(view.nodes)), (sender, to), (None, reason), view, leases)?;
         let bytes = space(chunk.length);
         self.fills.entry(from).and_modify(|fill| fill.used = fill.used.saturating_sub(bytes));
         self.fills.entry(to).and_modify(|fill| fill.used = fill.used.saturating_add(bytes));
@@ -260,52 +315,61 @@ impl Balancer {
         Ok(order)
     }
 
-    /// Returns from where and to where a copy should move. Failure domains matter more than balance.
-    fn best_move(
+    /// Returns which copy of these chunks should move, and where. Failure domains matter more than balance. `is_safe` gets the domains of all
+    /// their copies before and after a move.
+    fn best_move<'c>(
         &self,
-        chunk: &ChunkFacts,
-        replication: u8,
+        chunks: &'c [ChunkFacts],
+        is_safe: &dyn Fn(&[Domains], &[Domains]) -> bool,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
-    ) -> Option<(NodeId, NodeId, CopyReason)> {
-        let bytes = space(chunk.length);
-        let unfit: Vec<NodeId> = leases.unfit_targets(chunk.chunk, view.now).collect();
-        let free =
-            self.members.iter().filter(|(node, _, takes)| *takes && !chunk.is_on(*node) && !unfit.contains(node));
+    ) -> Option<Move<'c>> {
+        let bytes = space(chunks.iter().map(|chunk| chunk.length).max()?);
+        let unfit: Vec<NodeId> = chunks.iter().flat_map(|chunk| leases.unfit_targets(chunk.chunk, view.now)).collect();
+        let is_free = |node: NodeId| chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit.contains(&node);
+        let free = self.members.iter().filter(|(node, _, takes)| *takes && is_free(*node));
         let free = free.filter_map(|(node, domains, _)| {
             let fill = self.fills.get(node).filter(|fill| fill.room.saturating_sub(fill.used) >= bytes)?;
             Some((*node, *domains, *fill, fill.part()))
         });
         let free: Vec<_> = free.collect();
-        let (holders, domains): (Vec<NodeId>, Vec<Domains>) =
-            chunk.in_service(view.nodes).map(|(copy, node)| (copy.node, node.domains)).unzip();
+        let (holders, domains): (Vec<NodeId>, Vec<Domains>) = chunks
+            .iter()
+            .flat_map(|chunk| chunk.in_service(view.nodes))
+            .map(|(copy, node)| (copy.node, node.domains))
+            .unzip();
         let moves = holders.iter().enumerate().filter_map(|(place, from)| {
             let (others, own) = (location::others(&domains, place), *self.fills.get(from)?);
             let (to, target, fill, _) =
                 free.iter().min_by_key(|(_, target, _, part)| (target.overlap(&others), *part))?;
             let (before, after) = (domains[place].overlap(&others), target.overlap(&others));
             let balances = after == before && own.can_give(*fill, bytes.max(self.settings.rebalance_min_mib << 20));
-            let is_safe = || keeps_spread(replication, &domains, &[&others[..], &[*target]].concat());
+            let is_safe = || is_safe(&domains, &[&others[..], &[*target]].concat());
             ((after < before || balances) && is_safe()).then_some((after < before, own.part(), *from, *to))
         });
         let (spreads, _, from, to) = moves.max()?;
-        Some((from, to, if spreads { CopyReason::Misplaced } else { CopyReason::Rebalance }))
+        let reason = if spreads { CopyReason::Misplaced } else { CopyReason::Rebalance };
+        Some(Move { chunk: chunks.iter().find(|chunk| chunk.is_on(from))?, from, to, reason })
     }
 
     /// Chooses the copies to delete of those chunks that have too many, if all were read back: unreachable ones, then
     /// the ones that share most failure domains with others, then the ones on the fullest nodes. Never chooses a copy
     /// that the spread over failure domains needs.
     pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
+        for (stage, stripe) in
+            group.coding().iter().flat_map(|facts| facts.stripes.iter().map(|it| (facts.coding.stage, it)))
+        {
+            self.choose_surplus_members((stripe, stage, group.replication), view);
+        }
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
-            let moved = self.wave.get(&chunk.chunk);
+            let moved = self.wave.get(&chunk.chunk).copied();
             if moved.is_some() {
                 self.settled_at = view.now + SETTLE;
             }
             if holders.iter().any(|(copy, _)| !copy.verified) {
                 continue;
             }
-            let record = InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch };
             while holders.len() > usize::from(group.replication) {
                 let domains: Vec<Domains> = holders.iter().map(|(_, node)| node.domains).collect();
                 holders.sort_by_key(|(copy, node)| {
@@ -314,18 +378,73 @@ impl Balancer {
                         keeps_spread(group.replication, &domains, &location::others(&domains, place)),
                         !node.is_reachable,
                         node.domains.overlap(&domains),
-                        moved == Some(&copy.node),
+                        moved == Some(copy.node),
                         Fill::of(node).part(),
                     )
                 });
                 let Some((worst, _)) = holders.pop() else { break };
-                self.deleting.insert(worst.node, view.now + 3 * self.settings.heartbeat_interval());
-                let listed = self.surplus.entry(worst.node).or_default();
-                if listed.len() < INVENTORY_PAGE_MAX {
-                    listed.insert(record);
+                self.list_surplus(chunk, worst.node, view);
+            }
+        }
+    }
+
+    /// Chooses the copies of a coded stripe that no member needs for a disk of its own, and the parity of one that has its copies back.
+    fn choose_surplus_members(
+        &mut self,
+        (stripe, stage, replication): (&StripeFacts, CodingStage, u8),
+        view: &ClusterView<'_>,
+    ) {
+        let mut kept = vec![None; stripe.members.len()];
+        match stage {
+            CodingStage::Leaving if stripe.has_copies(replication, view.nodes, |copy| copy.verified) => {}
+            CodingStage::Building | CodingStage::Leaving => return,
+            CodingStage::Coded => {
+                if stripe.members.iter().any(|member| self.wave.contains_key(&member.chunk)) {
+                    self.settled_at = view.now + SETTLE;
+                }
+                let mut holders = stripe.verified_holders(view.nodes);
+                if !is_fresh(stripe) && holders != stripe.holders(&in_service(view.nodes)) {
+                    return;
+                }
+                let only = Vec::from_iter(holders.iter().filter(|it| it.len() == 1).map(|it| it[0].domains));
+                for (holders, member) in holders.iter_mut().zip(&stripe.members) {
+                    holders.sort_by_key(|holder| {
+                        let (node, is_moved) =
+                            (&view.nodes[&holder.node], self.wave.get(&member.chunk) == Some(&holder.node));
+                        (!node.is_reachable, holder.domains.overlap(&only), is_moved, Fill::of(node).part())
+                    });
+                }
+                kept = strictest_limit(view.nodes).assign(&holders);
+                if kept.contains(&None) {
+                    return;
                 }
             }
         }
+        for (member, kept) in
+            stripe.members.iter().zip(kept).filter(|(it, _)| stage == CodingStage::Coded || it.is_parity())
+        {
+            for (copy, _) in
+                member.in_service(view.nodes).filter(|(copy, _)| kept.is_none_or(|it| it.node != copy.node))
+            {
+                self.list_surplus(member, copy.node, view);
+            }
+        }
+    }
+
+    fn list_surplus(&mut self, chunk: &ChunkFacts, node: NodeId, view: &ClusterView<'_>) {
+        self.deleting.insert(node, view.now + 3 * self.settings.heartbeat_interval());
+        let listed = self.surplus.entry(node).or_default();
+        if listed.len() < INVENTORY_PAGE_MAX {
+            listed.insert(InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch });
+        }
+    }
+
+    /// Takes `bytes` from the budget of a node, for a conversion that it begins. Returns false if that has to wait. A node that receives
+    /// copies is not permitted to delete any, so conversions also wait while any node is deleting.
+    pub(super) fn spend(&mut self, node: NodeId, bytes: u64) -> bool {
+        let may_spend = self.has_budget(node) && self.deleting.is_empty();
+        self.budgets.entry(node).and_modify(|budget| *budget -= if may_spend { i128::from(bytes) } else { 0 });
+        may_spend
     }
 
     /// Returns the copies that a node should delete. Those that it keeps are chosen again.

@@ -1,7 +1,10 @@
 //! Explains where the copies of a chunk are, and what its repair waits for.
 
+use super::stripe::{live, staying};
 use super::{ChunkFacts, ClusterView, GroupFacts, NodeFacts, OrderLeases, RepairBacklog, WaitReason, plan};
-use crate::id::{ChunkId, NodeId};
+use crate::erasure::{CodingStage, Margin};
+use crate::format::Added;
+use crate::id::{ChunkId, ChunkIndex, NodeId};
 use crate::wire::metadata::Health;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -46,6 +49,19 @@ pub struct ChunkExplanation {
     pub is_misplaced: bool,
     /// All storage nodes, those with copies first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
+    /// Present if the chunk has parity. `replication` and `live` then say what it is [worth](super::ChunkWorth) in copies.
+    pub stripe: Added<2, Option<ExplainedStripe>>,
+}
+
+/// The stripe of a chunk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExplainedStripe {
+    /// How far its coding has come.
+    pub stage: CodingStage,
+    /// The margin of the chunk; absent if it cannot be read.
+    pub margin: Option<Margin>,
+    /// The members, each with the nodes that have a live copy.
+    pub members: Vec<(ChunkIndex, Vec<NodeId>)>,
 }
 
 impl ChunkExplanation {
@@ -66,19 +82,28 @@ pub fn explain(
     backlog: &RepairBacklog,
 ) -> Option<ChunkExplanation> {
     let chunks = groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
-    let rank = |chunk: &ChunkFacts, wanted: u8| {
+    let is_misplaced =
+        |group: &GroupFacts, chunk: &ChunkFacts| group.coding().is_none() && chunk.is_misplaced(view.nodes);
+    let rank = |group: &GroupFacts, chunk: &ChunkFacts| {
+        let (worth, staying) = (group.live_worth(chunk, view.nodes), group.worth(chunk, &staying(view.nodes)));
+        let has_copy = chunk.live(view.nodes) > 0;
         (
-            chunk.live(view.nodes).min(wanted.into()),
-            chunk.domains(view.nodes).len().min(wanted.into()),
-            Reverse(chunk.is_misplaced(view.nodes)),
+            worth.copies.min(worth.wanted),
+            staying.copies.min(worth.wanted),
+            has_copy,
+            Reverse(is_misplaced(group, chunk)),
         )
     };
-    let (group, chunk) = chunks.min_by_key(|(group, chunk)| rank(chunk, group.replication))?;
+    let (group, chunk) =
+        chunks.filter(|(group, _)| !group.group.is_parity()).min_by_key(|(group, chunk)| rank(group, chunk))?;
     let since = backlog.since((group.blob, group.group)).unwrap_or(view.now);
-    let alone = GroupFacts { chunks: vec![chunk.clone()], ..*group };
-    let planned = plan(&[(alone, since)], view, &mut leases.clone());
-    let taken = chunk.domains(view.nodes);
-    let lacks = (taken.len() < usize::from(group.replication)).then_some(WaitReason::UnderWay);
+    let mut planned = plan(&[(group.with_chunks(vec![chunk.clone()]), since)], view, &mut leases.clone());
+    let stripe = group.coding().and_then(|facts| Some((facts.coding.stage, facts.stripe_of(chunk.chunk)?.0)));
+    planned
+        .held_back
+        .retain(|held| stripe.is_none_or(|(_, it)| it.members.iter().any(|member| member.chunk == held.chunk)));
+    let (taken, worth) = (chunk.domains(view.nodes), group.live_worth(chunk, view.nodes));
+    let lacks = (group.worth(chunk, &staying(view.nodes)).missing() > 0).then_some(WaitReason::UnderWay);
     let judge = |node: NodeId, facts: &NodeFacts| match chunk.copies.iter().find(|copy| copy.node == node) {
         Some(copy) if copy.verified => NodeVerdict::Verified,
         Some(copy) if copy.counts => NodeVerdict::Holds,
@@ -103,10 +128,18 @@ pub fn explain(
     nodes.sort_unstable();
     Some(ChunkExplanation {
         chunk: chunk.chunk,
-        replication: group.replication,
-        live: chunk.live(view.nodes),
+        replication: worth.wanted as u8,
+        live: worth.copies,
         waits,
-        is_misplaced: chunk.is_misplaced(view.nodes),
+        is_misplaced: is_misplaced(group, chunk),
         nodes,
+        stripe: stripe
+            .map(|(stage, stripe)| {
+                let holders =
+                    stripe.holders(&live(view.nodes)).into_iter().map(|it| it.iter().map(|it| it.node).collect());
+                let members = stripe.members.iter().map(|member| member.chunk.index).zip(holders).collect();
+                ExplainedStripe { stage, margin: group.margin(chunk, &live(view.nodes)), members }
+            })
+            .into(),
     })
 }

@@ -11,9 +11,10 @@
 //! A new leader has no leases and may order a copy that is already in progress. That is harmless: the receiving node
 //! finds that it has the copy, or at worst there is one copy too many.
 
+use crate::erasure::DATA_MEMBERS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
-use crate::limit::{ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
-use crate::repair::{KnownNodes, NodeFacts};
+use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
+use crate::repair::{GroupId, KnownNodes, NodeFacts};
 use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
 use crate::wire::metadata::Health;
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ pub struct OrderLeases {
     copies: BTreeMap<(ChunkId, NodeId), CopyLease>,
     /// The leases of checks, by chunk and by the node that checks its copy.
     verifies: BTreeMap<(ChunkId, NodeId), VerifyLease>,
+    /// The orders to compute parity, by their first parity chunks: the node, its incarnation, and the end of the lease.
+    encodings: BTreeMap<ChunkId, (NodeId, Incarnation, Duration)>,
     /// The repair work in progress on each node.
     busy: BTreeMap<NodeId, NodeWorkload>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
@@ -51,6 +54,8 @@ struct CopyLease {
     incarnation: Incarnation,
     replaces: Option<NodeId>,
     bytes: u64,
+    /// What the order counts for at its source, in bytes.
+    source_bytes: u64,
     until: Duration,
     /// True once the result of the order is recorded in the replicated state. The lease then lasts until the next round
     /// of planning, because the current round may have read the state earlier.
@@ -178,7 +183,16 @@ impl OrderLeases {
         now: Duration,
     ) {
         let CopyOrder { target, incarnation, replaces, .. } = *copy;
-        let lease = CopyLease { epoch, source, incarnation, replaces, bytes, until: now + LEASE, settled: false };
+        let lease = CopyLease {
+            epoch,
+            source,
+            incarnation,
+            replaces,
+            bytes,
+            source_bytes: bytes,
+            until: now + LEASE,
+            settled: false,
+        };
         self.end_copy((chunk, target));
         let sender = self.busy.entry(source.0).or_default();
         sender.sends += 1;
@@ -187,6 +201,40 @@ impl OrderLeases {
         taker.takes += 1;
         taker.taken_bytes += bytes;
         self.copies.insert((chunk, target), lease);
+    }
+
+    /// Like [`OrderLeases::grant_copy`], for a member that its source computes. It counts once for each member that it reads.
+    pub fn grant_rebuild(
+        &mut self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        source: (NodeId, Incarnation),
+        copy: &CopyOrder,
+        bytes: u64,
+        now: Duration,
+    ) {
+        self.grant_copy(chunk, epoch, source, copy, bytes, now);
+        let further = (DATA_MEMBERS as u64 - 1) * bytes;
+        self.copies.entry((chunk, copy.target)).and_modify(|lease| lease.source_bytes += further);
+        self.busy.entry(source.0).or_default().sent_bytes += further;
+    }
+
+    /// Records an order to compute the parity of a group as in progress. `chunk` is its first parity chunk.
+    pub fn grant_encoding(&mut self, chunk: ChunkId, (node, incarnation): (NodeId, Incarnation), now: Duration) {
+        self.encodings.insert(chunk, (node, incarnation, now + Duration::from_millis(ENCODING_LEASE_MS)));
+    }
+
+    /// Returns the groups whose parity is being computed, each with its node.
+    pub fn encodings(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
+        self.encodings.iter().map(|(chunk, (node, ..))| ((chunk.blob.number, chunk.index.group().data()), *node))
+    }
+
+    /// Ends the order of `node` to compute the parity of a group. Returns false if it has none.
+    pub fn settle_encoding(&mut self, (blob, group): GroupId, node: NodeId) -> bool {
+        let is_it = |chunk: &ChunkId, lease: &mut (NodeId, _, _)| {
+            (chunk.blob.number, chunk.index.group().data(), lease.0) == (blob, group, node)
+        };
+        self.encodings.extract_if(.., is_it).count() > 0
     }
 
     /// Records an order to read back and check a node's own copy of a chunk as in progress for [`ORDER_LEASE_MS`].
@@ -210,7 +258,8 @@ impl OrderLeases {
     pub fn hand_out(&mut self, node: NodeId, task: &OrderTask, now: Duration) -> bool {
         let is_wanted = self.wants(node, task);
         let until = match task {
-            OrderTask::Copy { chunk, copy, .. } => {
+            OrderTask::Encode { .. } => return is_wanted,
+            OrderTask::Copy { chunk, copy, .. } | OrderTask::Rebuild { chunk, copy, .. } => {
                 self.copies.get_mut(&(*chunk, copy.target)).map(|lease| &mut lease.until)
             }
             OrderTask::Verify { chunk, .. } => self.verifies.get_mut(&(*chunk, node)).map(|lease| &mut lease.until),
@@ -233,7 +282,8 @@ impl OrderLeases {
     #[must_use]
     pub fn wants(&self, node: NodeId, task: &OrderTask) -> bool {
         match task {
-            OrderTask::Copy { chunk, epoch, copy, .. } => self
+            OrderTask::Encode { chunk, .. } => self.encodings.get(chunk).is_some_and(|lease| lease.0 == node),
+            OrderTask::Copy { chunk, epoch, copy, .. } | OrderTask::Rebuild { chunk, epoch, copy, .. } => self
                 .copies
                 .get(&(*chunk, copy.target))
                 .is_some_and(|lease| lease.source.0 == node && lease.epoch == *epoch && !lease.settled),
@@ -248,7 +298,10 @@ impl OrderLeases {
             OrderOutcome::Done { .. } => {}
             // The node can get a new copy at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
-            OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged | OrderOutcome::SourceUnreadable => {
+            OrderOutcome::SourceMissing
+            | OrderOutcome::SourceDamaged
+            | OrderOutcome::SourceUnreadable
+            | OrderOutcome::Disagrees => {
                 self.avoided.insert((chunk, node), now + AVOID);
             }
             OrderOutcome::TargetFailed => {
@@ -289,6 +342,7 @@ impl OrderLeases {
         let lives = |(node, incarnation): (NodeId, Incarnation)| {
             nodes.get(&node).is_some_and(|node| node.health != Health::Dead && node.incarnation == incarnation)
         };
+        self.encodings.retain(|_, (node, incarnation, until)| now < *until && lives((*node, *incarnation)));
         self.end(
             |target, it| !it.settled && (now >= it.until || !lives((target, it.incarnation)) || !lives(it.source)),
             |node, it| !it.settled && (now >= it.until || !lives((node, it.incarnation))),
@@ -315,7 +369,7 @@ impl OrderLeases {
         self.unknown_until = self.unknown_until.max(lease.until);
         self.ease(lease.source.0, |busy| {
             busy.sends -= 1;
-            busy.sent_bytes -= lease.bytes;
+            busy.sent_bytes -= lease.source_bytes;
         });
         self.ease(place.1, |busy| {
             busy.takes -= 1;

@@ -3,7 +3,9 @@
 use super::lease::NodeWorkload;
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stand_in::{StandInRule, has_plenty_of_room};
+use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
+use crate::erasure::CodingStage;
 use crate::format::FormatLevel;
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{
@@ -151,7 +153,7 @@ impl RepairPlan {
         let mut waits: BTreeMap<GroupId, (WaitReason, u32)> = BTreeMap::new();
         for held in &self.held_back {
             let (why, chunks) =
-                waits.entry((held.chunk.blob.number, held.chunk.index.group())).or_insert((held.why, 0));
+                waits.entry((held.chunk.blob.number, held.chunk.index.group().data())).or_insert((held.why, 0));
             *chunks += 1;
             let rank = |why: WaitReason| (why.is_stuck(), !why.is_busy());
             if rank(held.why) < rank(*why) {
@@ -162,12 +164,17 @@ impl RepairPlan {
     }
 }
 
+/// What repair may have to send chunks for.
+enum Need<'g> {
+    Copies(ChunkNeed<'g>),
+    Disks(StripeNeed<'g>),
+}
+
 /// A chunk with missing copies. A confined chunk misses one on another host.
 struct ChunkNeed<'g> {
+    group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
     live: u32,
-    /// True if the file was deleted or replaced.
-    removed: bool,
     /// True if one more copy is enough, so that it can replace one on a draining node.
     needs_one: bool,
     missing: u32,
@@ -183,14 +190,32 @@ struct ChunkNeed<'g> {
 pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leases: &mut OrderLeases) -> RepairPlan {
     let staying = situation.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains);
     let hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
-    let mut needs: Vec<ChunkNeed<'_>> = Vec::new();
+    let mut needs = Vec::new();
     for (group, since) in groups.iter().filter(|(group, _)| group.purpose != FileStatus::Gone) {
-        let missing = group.chunks.iter().filter_map(|chunk| need(group, chunk, *since, hosts, situation, leases));
-        needs.extend(missing);
+        let removed = group.purpose == FileStatus::Removed;
+        for chunk in group.chunks.iter().filter(|_| !group.is_coded()) {
+            let need = need(group, chunk, *since, hosts, situation, leases);
+            needs.extend(need.map(|need| ((need.live, removed, chunk.chunk), Need::Copies(need))));
+        }
+        let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) else { continue };
+        for stripe in &facts.stripes {
+            // A stripe that is being built comes after the copies of its data.
+            let Some(last) = stripe.members.last() else { continue };
+            let (live, waited) = (group.live_worth(last, situation.nodes).copies, situation.now.saturating_sub(*since));
+            let need = Need::Disks(StripeNeed { stripe, coding: facts.coding, waited });
+            needs.extend((live > 0 || !removed).then_some(((live, removed, last.chunk), need)));
+        }
     }
-    needs.sort_by_key(|need| (need.live, need.removed, need.chunk.chunk));
+    needs.sort_by_key(|(urgency, _)| *urgency);
     let mut plan = RepairPlan::default();
-    for need in &needs {
+    for (_, need) in &needs {
+        let need = match need {
+            Need::Copies(need) => need,
+            Need::Disks(stripe) => {
+                stripe.plan(situation, leases, &mut plan);
+                continue;
+            }
+        };
         let mut missing = need.missing;
         let mut why = need.wait;
         while missing > 0 && why.is_none() {
@@ -206,7 +231,10 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
     }
     if situation.listened {
         for (group, _) in groups {
-            for chunk in &group.chunks {
+            verify_stripes(group, situation, leases, &mut plan);
+            for chunk in
+                group.chunks.iter().filter(|_| group.coding().is_none_or(|it| it.coding.stage == CodingStage::Leaving))
+            {
                 // Repair checks each copy that it makes. So if one is checked, it has copied the chunk.
                 let was_copied = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(situation.nodes));
                 let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
@@ -225,14 +253,14 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
 /// Returns the missing copies of a chunk, or `None` if no copy is missing. The result has a reason to wait if the
 /// copies cannot be made now. Limits on concurrent copies are checked later. `hosts` is the number of hosts that stay.
 fn need<'g>(
-    group: &GroupFacts,
+    group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
     since: Duration,
     hosts: usize,
     situation: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
-    let live = chunk.live(situation.nodes);
+    let live = group.live_worth(chunk, situation.nodes).copies;
     let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(situation.nodes)));
     let removed = group.purpose == FileStatus::Removed;
     let only_spreads = missing == 0 && chunk.is_confined(group.replication, situation.nodes);
@@ -255,7 +283,7 @@ fn need<'g>(
         (under_way > 0).then_some(WaitReason::UnderWay)
     } else if is_moving(group.purpose, situation.time) && has_quorum && chunk.all_stay(situation.nodes) {
         Some(WaitReason::UploadUnderWay)
-    } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) {
+    } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) && (live == 0 || group.coding().is_none()) {
         Some(WaitReason::LastCopyBad)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
@@ -263,16 +291,16 @@ fn need<'g>(
         Some(if awaited > 0 { WaitReason::HostAway } else { WaitReason::Maintenance })
     } else if unplanned == 0 {
         Some(WaitReason::UnderWay)
-    } else if is_left_to_primary(chunk, since, situation) {
+    } else if group.coding().is_none() && is_left_to_primary(chunk, since, situation) {
         Some(WaitReason::LeftToPrimary)
     } else {
         None
     };
     let waited = situation.now.saturating_sub(since);
     Some(ChunkNeed {
+        group,
         chunk,
         live: if only_spreads { CONFINED_LIKE_LIVE } else { live },
-        removed,
         needs_one: missing == 1,
         missing: if unplanned == 0 { missing } else { unplanned },
         wait,
@@ -299,24 +327,33 @@ fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterVi
 /// Plans one copy of a chunk. Returns the order and the node that sends the copy, or the reason why the chunk has to
 /// wait.
 fn next_copy(
-    &ChunkNeed { chunk, needs_one, stand_ins, .. }: &ChunkNeed<'_>,
+    &ChunkNeed { group, chunk, live, needs_one, stand_ins, .. }: &ChunkNeed<'_>,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
     if leases.copies() >= REPAIR_COPIES_MAX {
         return Err(WaitReason::ClusterBusy);
     }
-    let source = source(chunk, situation, leases)?;
+    let stripe = group.coding().and_then(|facts| Some((facts.stripe_of(chunk.chunk)?.0, &facts.coding)));
+    let source = match source(chunk, situation, leases) {
+        Err(WaitReason::NoSource) if stripe.is_some() => None,
+        source => Some(source?),
+    };
     let target = target(chunk, stand_ins, situation, leases)?;
     let (replaces, reason) =
         if stand_ins.only_spreads { (None, CopyReason::Misplaced) } else { replaced(chunk, situation, leases) };
     let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
-    order_copy(chunk, (source, target), (replaces, reason), situation, leases)
+    match source {
+        Some(source) => order_copy((chunk, live), (source, target), (replaces, reason), situation, leases),
+        None => {
+            order_rebuild(stripe.ok_or(WaitReason::NoSource)?, chunk, (target, replaces, reason), situation, leases)
+        }
+    }
 }
 
-/// Returns the order for a copy and the node that sends it, and records it in `leases`.
+/// Returns the order for a copy and the node that sends it, and records it in `leases`. The chunk is worth `live` copies.
 pub(super) fn order_copy(
-    chunk: &ChunkFacts,
+    (chunk, live): (&ChunkFacts, u32),
     (source, target): (NodeId, NodeId),
     (replaces, reason): (Option<NodeId>, CopyReason),
     situation: &ClusterView<'_>,
@@ -327,7 +364,7 @@ pub(super) fn order_copy(
     let copy = CopyOrder { target, incarnation: node.incarnation, drops: node.drops, replaces, reason };
     let (from, bytes) = ((source, sender.incarnation), u64::from(chunk.length));
     leases.grant_copy(chunk.chunk, chunk.epoch, from, &copy, bytes, situation.now);
-    let is_urgent = chunk.live(situation.nodes) < 2 && !reason.is_move();
+    let is_urgent = live < 2 && !reason.is_move();
     let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
     Ok((source, OrderTask::Copy { chunk, epoch, checksum, address: node.address, copy, is_urgent }))
 }
@@ -361,7 +398,7 @@ pub(super) fn has_room(copies: usize, bytes: u64, length: u32) -> bool {
 }
 
 /// Returns the copies that can be read now: their nodes are alive and have not failed with this chunk recently.
-fn answering<'c>(
+pub(super) fn answering<'c>(
     chunk: &'c ChunkFacts,
     situation: &'c ClusterView<'_>,
     leases: &'c OrderLeases,
@@ -429,14 +466,18 @@ fn target(
 }
 
 /// Returns the random seed for choosing the node that receives a copy. It depends only on the chunk.
-fn seed(chunk: &ChunkFacts) -> u64 {
+pub(super) fn seed(chunk: &ChunkFacts) -> u64 {
     let index = u64::from(chunk.chunk.index.0) << 32 | u64::from(chunk.epoch.0);
     chunk.chunk.blob.number.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index
 }
 
 /// Returns the node whose lost copy the next new copy replaces, if any, and the reason for the new copy. Skips lost
 /// copies that are already replaced by an order in progress.
-fn replaced(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> (Option<NodeId>, CopyReason) {
+pub(super) fn replaced(
+    chunk: &ChunkFacts,
+    situation: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> (Option<NodeId>, CopyReason) {
     let named = |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
     let lost = chunk.copies.iter().filter(|copy| !copy.stays(situation.nodes) && !named(copy.node));
     let returns = |copy: &CopyFacts| copy.returns(situation.nodes) || copy.is_awaited(situation.nodes);
@@ -449,7 +490,7 @@ fn replaced(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLease
 }
 
 /// Adds orders to read back and check the unchecked copies of a chunk.
-fn verify(
+pub(super) fn verify(
     chunk: &ChunkFacts,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,

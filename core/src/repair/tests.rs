@@ -66,7 +66,10 @@ fn chunk(blob: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
 /// A group of a committed file with replication factor 3, which has needed repair for an hour.
 fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
     let (blob, group) = (BlobNumber(blob), GroupIndex(0));
-    (GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks }, Duration::ZERO)
+    (
+        GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks, parity: Default::default() },
+        Duration::ZERO,
+    )
 }
 
 /// Returns what a leader that knows the nodes plans after an hour.
@@ -79,7 +82,7 @@ fn plan_for(groups: &[(GroupFacts, Duration)], nodes: &KnownNodes, leases: &mut 
 fn copies(plan: &RepairPlan) -> Vec<(u64, ChunkId, CopyOrder)> {
     let copy = |(source, task): &(NodeId, OrderTask)| match task {
         OrderTask::Copy { chunk, copy, .. } => Some((source.0, *chunk, *copy)),
-        OrderTask::Verify { .. } => None,
+        OrderTask::Verify { .. } | OrderTask::Rebuild { .. } | OrderTask::Encode { .. } => None,
     };
     plan.orders.iter().filter_map(copy).collect()
 }
@@ -93,7 +96,7 @@ fn receipt(order: &OrderTask, outcome: OrderOutcome) -> Receipt {
 fn verifies(plan: &RepairPlan) -> Vec<(u64, ChunkId)> {
     let verify = |(node, task): &(NodeId, OrderTask)| match task {
         OrderTask::Verify { chunk, .. } => Some((node.0, *chunk)),
-        OrderTask::Copy { .. } => None,
+        OrderTask::Copy { .. } | OrderTask::Rebuild { .. } | OrderTask::Encode { .. } => None,
     };
     plan.orders.iter().filter_map(verify).collect()
 }

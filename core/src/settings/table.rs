@@ -45,6 +45,12 @@ pub enum SettingKey {
     HostRepairDelayMs,
     /// See [`ClusterSettings::purge_after_ms`].
     PurgeAfterMs,
+    /// See [`ClusterSettings::erasure`].
+    Erasure,
+    /// See [`ClusterSettings::erasure_after_ms`].
+    ErasureAfterMs,
+    /// See [`ClusterSettings::erasure_despite_old_clients`].
+    ErasureDespiteOldClients,
     /// See [`ClusterSettings::trial_note_max`]. It stays the last one.
     TrialNoteMax,
 }
@@ -260,6 +266,36 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         level: FormatLevel::SECOND,
     },
     ClusterSetting {
+        key: SettingKey::Erasure,
+        name: "erasure",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1,
+        relation: None,
+        about: "1 if large files are erasure coded; `dfs-cli erasure on` and `off` check first",
+        level: FormatLevel::SECOND,
+    },
+    ClusterSetting {
+        key: SettingKey::ErasureAfterMs,
+        name: "erasure_after_ms",
+        unit: SettingUnit::Milliseconds,
+        min: 0,
+        max: 30 * 24 * HOUR_MS,
+        relation: None,
+        about: "age from which data is erasure coded",
+        level: FormatLevel::SECOND,
+    },
+    ClusterSetting {
+        key: SettingKey::ErasureDespiteOldClients,
+        name: "erasure_despite_old_clients",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1,
+        relation: None,
+        about: "1 if data is erasure coded although clients of 0.1.0 were seen in the last week",
+        level: FormatLevel::SECOND,
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -340,6 +376,9 @@ impl ClusterSettings {
             SettingKey::SessionLeaseMs => self.session_lease_ms,
             SettingKey::HostRepairDelayMs => self.host_repair_delay_ms,
             SettingKey::PurgeAfterMs => self.purge_after_ms,
+            SettingKey::Erasure => self.erasure,
+            SettingKey::ErasureAfterMs => self.erasure_after_ms,
+            SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -367,6 +406,9 @@ impl ClusterSettings {
             SettingKey::SessionLeaseMs => self.session_lease_ms = value,
             SettingKey::HostRepairDelayMs => self.host_repair_delay_ms = value,
             SettingKey::PurgeAfterMs => self.purge_after_ms = value,
+            SettingKey::Erasure => self.erasure = value,
+            SettingKey::ErasureAfterMs => self.erasure_after_ms = value,
+            SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

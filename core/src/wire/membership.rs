@@ -8,7 +8,9 @@ pub use crate::model::replica::*;
 use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
+use crate::erasure::Stripe;
 use crate::format::FormatLevel;
+use crate::id::GroupIndex;
 use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
 use crate::location::Location;
 use crate::model::Revoked;
@@ -17,6 +19,7 @@ use crate::slowness::SlowPeer;
 use crate::time::ClusterTime;
 use crate::token::{CopyProof, SignedPosition, StoreKey, Token};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Registers a process start of a storage node. A retry with the same boot id returns the same result.
@@ -118,6 +121,13 @@ pub enum Report {
         chunk: ChunkId,
         /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
         epoch: Epoch,
+    },
+    /// The result of [`OrderTask::Encode`].
+    Encoded {
+        /// The group of data chunks.
+        group: (BlobNumber, GroupIndex),
+        /// The checksums of its parity chunks. Empty if the data could not be read.
+        checksums: Vec<Digest>,
     },
 }
 
@@ -324,6 +334,55 @@ pub enum OrderTask {
         /// The expected checksum of the chunk.
         checksum: Digest,
     },
+    /// Compute a member of a stripe from the others, and send it to another storage node as [`OrderTask::Copy`] does. It exists from format
+    /// level 2 on.
+    Rebuild {
+        /// The id of the member.
+        chunk: ChunkId,
+        /// Its epoch.
+        epoch: Epoch,
+        /// Its checksum. Other bytes are not sent.
+        checksum: Digest,
+        /// The address of the node that receives it.
+        address: SocketAddr,
+        /// That node, and the reason.
+        copy: CopyOrder,
+        /// True if the stripe can lose no further disk.
+        is_urgent: bool,
+        /// The other members.
+        sources: StripeSources,
+    },
+    /// Compute the parity of a group, and report only its checksums. It exists from format level 2 on.
+    Encode {
+        /// The first parity chunk.
+        chunk: ChunkId,
+        /// The data chunks of each stripe.
+        stripes: Vec<StripeSources>,
+    },
+}
+
+/// Where a storage node can read members of one stripe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StripeSources {
+    /// The stripe.
+    pub stripe: Stripe,
+    /// The members that can be read, the preferred ones first.
+    pub members: Vec<MemberSource>,
+    /// A token to read from each of their holders. Empty until the order is sent.
+    pub tokens: BTreeMap<NodeId, Token>,
+}
+
+/// Where a storage node can read one member of a stripe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberSource {
+    /// Its number in the stripe.
+    pub member: u8,
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// Its checksum.
+    pub checksum: Digest,
+    /// The nodes with a copy, the preferred ones first.
+    pub holders: Vec<NodeAddress>,
 }
 
 impl OrderTask {
@@ -332,7 +391,10 @@ impl OrderTask {
     #[must_use]
     pub fn key(&self) -> (ChunkId, Epoch, Option<CopyOrder>) {
         match self {
-            OrderTask::Copy { chunk, epoch, copy, .. } => (*chunk, *epoch, Some(*copy)),
+            OrderTask::Copy { chunk, epoch, copy, .. } | OrderTask::Rebuild { chunk, epoch, copy, .. } => {
+                (*chunk, *epoch, Some(*copy))
+            }
+            OrderTask::Encode { chunk, .. } => (*chunk, Epoch(0), None),
             OrderTask::Verify { chunk, epoch, .. } => (*chunk, *epoch, None),
         }
     }

@@ -7,6 +7,7 @@
 mod access;
 mod backup;
 mod cluster;
+mod coding;
 mod credential;
 mod description;
 mod event;
@@ -29,6 +30,7 @@ mod usage;
 pub use access::*;
 pub use backup::*;
 pub use cluster::*;
+pub use coding::*;
 pub use credential::*;
 pub use description::*;
 pub use event::*;

@@ -35,7 +35,7 @@ crate::requests! {
         9  list_nodes       ListNodes                => NodePage          [Client, Metadata, Host] Observer;
         10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata, Host] Observer;
         11 move_name        Once<MoveName>           => MovedName         [Client, Metadata] Write;
-        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata, Host] User;
+        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata, Gateway, Host] User;
         13 change_settings  Once<ChangeSettings>     => ClusterSettings   [Admin, Metadata]  Admin;
         14 resume_upload    ResumeUpload             => FoundUpload       [Client, Metadata] Write;
         15 locate_upload    LocateUpload             => UploadPage        [Client, Metadata] Write;
@@ -173,6 +173,7 @@ crate::requests! {
         146 set_mirrored_facts Once<SetMirroredFacts> => ()               [Client, Metadata] Write;
         147 trace_inode     TraceInode               => Option<TracedInode> [Client, Metadata] Read;
         148 report_mirror   ReportMirror             => MirrorStatus      [Client, Metadata] Write;
+        149 survey_coding   SurveyCoding             => CodingSurvey      [Client, Metadata] Observer;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -190,7 +191,7 @@ crate::requests! {
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
     pub CHUNKS: Chunks {
         1  write_chunk     WriteChunk     => WriteReply        [Client, Gateway] Token;
-        2  read_chunk      ReadChunk      => ReadAnswer        [Client, Gateway] Token;
+        2  read_chunk      ReadChunk      => ReadAnswer        [Client, Gateway, Storage] Token;
         3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
     }
@@ -336,7 +337,7 @@ mod tests {
         assert_eq!((CHUNKS.name(ReadChunk::METHOD), CHUNKS.name(250)), ("read_chunk", "other"));
         assert_eq!(
             [Role::Client, Role::Storage, Role::Metadata].map(|role| CHUNKS.permits(role, 250)),
-            [true, false, false]
+            [true, true, false]
         );
         assert!(!MEMBERSHIP.permits(Role::Client, Register::METHOD));
     }

@@ -26,4 +26,5 @@ calls! {
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ResumeSession,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror,
+    SurveyCoding,
 }

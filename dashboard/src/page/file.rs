@@ -10,6 +10,7 @@ use crate::route::Route;
 use dfs_client::FileInfo;
 use dfs_client::report::words;
 use dfs_client::report::words::type_text;
+use dfs_core::id::ChunkIndex;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::unit::ByteCount;
@@ -71,8 +72,17 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
         chunks.iter().flat_map(|chunk| [&chunk.holders, &chunk.damaged]).flatten().copied().collect();
     let known = |node: NodeId| context.observation.storage_node(node);
     let is_live = |node: NodeId| known(node).is_some_and(|node| node.health != Health::Dead);
-    let live = |chunk: &MappedChunk| chunk.holders.iter().filter(|node| is_live(**node)).count();
     let wanted = usize::from(file.replication.max(1));
+    let live = |chunk: &MappedChunk| match &chunk.coded {
+        Some(group) => {
+            let is_held = |index: ChunkIndex, node| {
+                group.holders_beside(index).iter().any(|it| it.node == node && it.held.has(index.slot()))
+            };
+            (group.worth_in_copies(chunk.index, |index, node| is_live(node) && is_held(index, node)) as usize)
+                .min(wanted)
+        }
+        None => chunk.holders.iter().filter(|node| is_live(**node)).count(),
+    };
     let tone = |copies| Tone::of_copies(copies, file.replication);
     let fewest = chunks.iter().map(live).min().unwrap_or_default();
     let width = 100.0 / chunks.len().max(COLUMNS_MIN) as f64;
@@ -85,6 +95,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
                 title {
                     "Chunk " (chunk.blob) ":" (chunk.index) " at " (ByteCount(chunk.offset)) ": "
                     (live(chunk)) " of " (wanted) " copies are live"
+                    @if chunk.coded.is_some() { ", if its parity is counted as copies" }
                 }
             }
         }
@@ -127,6 +138,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
     };
     let aside = html! {
         (counted(chunks.len() as u64, "chunk", "chunks")) " of up to " (ByteCount(file.chunk_size.bytes().into()))
+        @if chunks.iter().any(|chunk| chunk.coded.is_some()) { ", erasure coded" }
         @if *bytes != (0..file.size) { ", from " (ByteCount(bytes.start)) " to " (ByteCount(bytes.end)) }
     };
     card("Chunks on nodes", aside, body)

@@ -111,7 +111,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let trash = DeletedPage { files: entries.iter().flat_map(deleted).collect(), next: Some(name.into()) };
     let chunk = |index: u32| {
         let (holders, damaged) = (vec![NodeId(1), NodeId(2)], vec![NodeId(3)]);
-        MappedChunk { blob: BlobNumber(1), index: ChunkIndex(index), offset: 0, holders, damaged }
+        MappedChunk { blob: BlobNumber(1), index: ChunkIndex(index), offset: 0, holders, damaged, coded: None }
     };
     let map = ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
     let node = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));

@@ -8,14 +8,17 @@ use crate::part_source::{BaseReader, PartSource};
 use crate::state::{InodeState, Life, Naming, StoreProgress};
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
+use dfs_core::erasure::fitting_chunk_size;
 use dfs_core::id::RequestId;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::range::FileSpan;
+use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::EditedRange;
 use dfs_transport::world::OwnedTask;
 use rustix::io::Errno;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 
 /// The upload of a file that is being written in order.
@@ -23,6 +26,18 @@ pub struct UploadStream {
     /// Closed if the upload has failed.
     pub(super) writes: mpsc::Sender<Bytes>,
     task: OwnedTask<Result<StagedUpload, StoreError>>,
+    /// True once it has chosen small chunks.
+    has_small_chunks: Arc<AtomicBool>,
+}
+
+/// While erasure coding is on, a stream has small chunks up to this offset. So a short file has enough chunks to fill its stripes.
+const SMALL_CHUNKS_END: u64 = 32 << 20;
+
+impl UploadStream {
+    /// Returns true if a write at `offset` should go to a new stream, with chunks of the usual size.
+    pub(super) fn ends_before(&self, offset: u64) -> bool {
+        offset >= SMALL_CHUNKS_END && self.has_small_chunks.load(Ordering::Relaxed)
+    }
 }
 
 impl Volume {
@@ -87,7 +102,7 @@ impl Volume {
         stream: Option<UploadStream>,
         progress: &mut StoreProgress,
     ) -> Result<(), StoreError> {
-        if let Some(UploadStream { writes, task }) = stream {
+        if let Some(UploadStream { writes, task, .. }) = stream {
             drop(writes);
             progress.written = Some(task.await.map_err(ClientError::from)??);
         }
@@ -109,7 +124,7 @@ impl Volume {
         };
         let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
         let source = self.source(&inode.state.lock(), &spans);
-        self.stage(inode, source, parallel).await
+        self.stage(inode, source, (parallel, None)).await
     }
 
     /// Starts to read ranges of a file as it is now, with its pending changes.
@@ -131,19 +146,30 @@ impl Volume {
             |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(chunks_in_memory(parallel) as u32).ok();
         let (parallel, permit) = PARALLEL_IN_ORDER.into_iter().find_map(|it| Some((it, reserve(it)?)))?;
         let (writes, received) = mpsc::channel(4);
+        let (is_near_start, has_small_chunks) = (run.start < SMALL_CHUNKS_END / 2, Arc::<AtomicBool>::default());
         let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
         state.pending.dirty.stream();
-        let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
+        let (volume, inode, is_small) = (Arc::clone(self), Arc::clone(inode), Arc::clone(&has_small_chunks));
         let task = self.world.scope.spawn(async move {
             let _permit = permit;
-            volume.stage(&inode, source, parallel).await
+            if !is_near_start || !Box::pin(volume.client.is_coding()).await? {
+                return volume.stage(&inode, source, (parallel, None)).await;
+            }
+            is_small.store(true, Ordering::Relaxed);
+            let size = fitting_chunk_size(None);
+            volume.stage(&inode, source, (parallel * (CHUNK_BYTES_DEFAULT / size.bytes()) as usize, Some(size))).await
         });
-        Some(UploadStream { writes, task: task.owned() })
+        Some(UploadStream { writes, task: task.owned(), has_small_chunks })
     }
 
-    async fn stage(&self, inode: &Inode, source: PartSource, parallel: usize) -> Result<StagedUpload, StoreError> {
+    async fn stage(
+        &self,
+        inode: &Inode,
+        source: PartSource,
+        (parallel, chunk_size): (usize, Option<ChunkSize>),
+    ) -> Result<StagedUpload, StoreError> {
         let target = inode.state.lock().upload_target();
-        let request = StageRequest { parallel: Some(parallel), ..StageRequest::new(target) };
+        let request = StageRequest { parallel: Some(parallel), chunk_size, ..StageRequest::new(target) };
         self.unless_full(inode, Box::pin(self.client.stage(source, request))).await
     }
 }

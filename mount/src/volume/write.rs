@@ -90,7 +90,7 @@ impl Volume {
         }
         let can_wait = !can_refuse || inode.state.lock().has_room(length, &self.room);
         let is_versioned = inode.state.lock().life.is_versioned();
-        if !can_wait && !is_versioned {
+        if (!can_wait || lock.as_ref().is_some_and(|stream| stream.ends_before(start()))) && !is_versioned {
             lock = self.store_early(inode, lock).await?;
         }
         let is_in_order = {

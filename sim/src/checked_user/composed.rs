@@ -129,7 +129,7 @@ impl CheckedUser<'_> {
 
     fn composed_request<'a>(&self, name: &FileName, replace: Replace) -> Result<UploadRequest<'a>, AnyError> {
         let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
-        Ok(UploadRequest { replace, chunk_size, ..UploadRequest::new(name.clone(), WallTime(1)) })
+        Ok(UploadRequest { replace, chunk_size: Some(chunk_size), ..UploadRequest::new(name.clone(), WallTime(1)) })
     }
 
     /// Reads a whole file. Returns `None` if it cannot be read, which is a failure if `must_succeed` is true.

@@ -160,6 +160,11 @@ impl Member {
         &self.settings.location.host
     }
 
+    /// Puts a storage node on a host, from its next start on.
+    pub fn set_host(&mut self, host: usize) {
+        self.settings.location.host = host.to_string();
+    }
+
     /// Puts a storage node into a zone, from its next start on.
     pub fn set_zone(&mut self, zone: u64) {
         self.settings.location.zone = zone.to_string();

@@ -245,7 +245,7 @@ fn only_changed_pairs_of_a_state_are_read() {
 
 async fn upload(user: &User, name: &str, bytes: Vec<u8>) -> AcknowledgedFile {
     let mut request = UploadRequest::new(FileName::new(name).unwrap(), WallTime(0));
-    request.chunk_size = ChunkSize::try_from(64 * 1024_u32).unwrap();
+    request.chunk_size = Some(ChunkSize::try_from(64 * 1024_u32).unwrap());
     let info = user.client().upload(Bytes::from(bytes), request).await.unwrap();
     AcknowledgedFile::of(0, &info)
 }

@@ -36,7 +36,8 @@ impl Invariant for AcknowledgedDataSpansHosts {
         let mut facts = 0;
         for file in evidence.truth.acknowledged {
             let needed = registered.min(file.write_quorum.into()).min(self.allowed.unwrap_or(u64::MAX));
-            for known in (0..file.chunks).filter_map(|index| state.chunk(file.blob?, ChunkIndex(index))) {
+            let chunks = (0..file.chunks).filter_map(|index| state.chunk(file.blob?, ChunkIndex(index)));
+            for known in chunks.filter(|known| !state.is_coded(known.chunk)) {
                 let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
                 let had_copy = |node: &&NodeRecord| {
                     let record = evidence.view.storage.get(&node.node).and_then(|node| node.records.get(&key));

@@ -6,6 +6,7 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
+use dfs_core::erasure::CodingStage;
 use dfs_core::id::GroupIndex;
 use dfs_core::location::Domains;
 use dfs_core::meta::inspect::{
@@ -114,13 +115,19 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
     for ((blob, index), group) in &tables.groups {
         placed_on.extend(group.holders().iter().map(|holder| (holder.node, holder.generation, *blob, *index)));
         let replication = tables.blobs.get(blob).map_or(0, |record| usize::from(record.copies()));
+        let stage = group.coding.map(|coding| coding.stage);
+        let (replication, is_changing) =
+            if stage == Some(CodingStage::Coded) { (1, false) } else { (replication, stage.is_some()) };
+        if is_changing && index.0 >= 1 << 27 {
+            continue;
+        }
         let need = |slot| {
             let copies = || group.holders().iter().filter(move |holder| holder.held.has(slot));
             let checked = copies().filter(|holder| holder.verified.has(slot)).count();
             if copies().count() < replication {
                 Some(RecordedNeed::Copies)
             } else {
-                (checked > 0 && checked < copies().count() || copies().count() > replication)
+                (is_changing || checked > 0 && checked < copies().count() || copies().count() > replication)
                     .then_some(RecordedNeed::Checks)
             }
         };

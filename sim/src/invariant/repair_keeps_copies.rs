@@ -40,7 +40,8 @@ impl Invariant for RepairKeepsCopies {
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
             let now: BTreeSet<NodeId> = known.holders.iter().copied().collect();
-            let needs = state.tables.blobs.get(&key.chunk.blob.number).map_or(REPLICATION, |blob| blob.copies().into());
+            let needs = state.copies_wanted(key.chunk).unwrap_or(REPLICATION);
+            let needs = if state.is_coded(key.chunk) { needs.min(1) } else { needs };
             let lost = evidence.truth.destroyed.count(&key);
             if let Some((before, needed, lost_before)) = self.holders.get(&key) {
                 // A node with a new store has lost its old copy, even if it has received a new copy since then. So has

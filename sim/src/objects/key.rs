@@ -65,7 +65,10 @@ impl Key {
     /// Stores an object or a part, as a gateway does.
     pub async fn store(&self, client: &Client, body: &Body, target: CommitTarget) -> Result<StoredObject, ClientError> {
         let chunk_size = ChunkSize::try_from(CHUNK_BYTES).expect("the chunk size is valid");
-        let request = StageRequest { chunk_size, ..StageRequest::new(UploadTarget::Replace(self.object.path())) };
+        let request = StageRequest {
+            chunk_size: Some(chunk_size),
+            ..StageRequest::new(UploadTarget::Replace(self.object.path()))
+        };
         Box::pin(client.objects().put(body.bytes.clone(), request, |_| async { Ok(target) })).await
     }
 }

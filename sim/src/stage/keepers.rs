@@ -38,7 +38,7 @@ fn body(seed: u64) -> Bytes {
 
 fn staging(key: &ObjectKey) -> Result<StageRequest<'static>, AnyError> {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
-    Ok(StageRequest { chunk_size, ..StageRequest::new(UploadTarget::Replace(key.path())) })
+    Ok(StageRequest { chunk_size: Some(chunk_size), ..StageRequest::new(UploadTarget::Replace(key.path())) })
 }
 
 /// Returns the nodes that the metadata counts for each chunk of a blob.

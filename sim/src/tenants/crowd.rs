@@ -68,7 +68,7 @@ impl Tenants<'_> {
 
         let upload = async |number: u32| {
             let mut request = UploadRequest::new(name.join(number.to_string().as_bytes())?, FileTime(0));
-            request.chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
+            request.chunk_size = Some(ChunkSize::try_from(CHUNK_BYTES)?);
             let source = Content::new(number.into(), crowd.size(number)).source();
             let uploading = Box::pin(self.tenant(OWNER).user.client().upload(source, request));
             Ok::<_, AnyError>(usize::from(matches!(timeout(UPLOAD_TIMEOUT, uploading).await, Ok(Ok(_)))))

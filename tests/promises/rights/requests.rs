@@ -338,6 +338,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
         case(By::Nothing, DescribeNode {}),
         case(By::Nothing, ShowSettings {}),
         case(By::Nothing, ShowTime {}),
+        case(By::Nothing, SurveyCoding { after: None }),
         case(By::Nothing, WhoAmI {}),
         case(By::Nothing, ListRoots { after: None }),
         case(By::Nothing, ListQuotas { after: None }),

@@ -31,7 +31,7 @@ impl NamespaceServer {
         // All groups of a page belong to the same blob.
         let Some(blob) = groups.first().map(|group| group.blob) else { return Ok(GroupPage::default()) };
         let holders: BTreeSet<NodeId> =
-            groups.iter().flat_map(|group| &group.holders).map(|holder| holder.node).collect();
+            groups.iter().flat_map(GroupLocations::all_holders).map(|holder| holder.node).collect();
         let (addresses, tokens) = TokenIssuer::new(&self.raft)?.readable(blob, holders, client.name());
         Ok(GroupPage { groups, addresses, tokens })
     }

@@ -4,6 +4,7 @@ use super::NamespaceServer;
 use super::problem::ClusterNodes;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::erasure::CodingTotals;
 use dfs_core::health;
 use dfs_core::health::{HostProblems, ObservedHosts, Problem};
 use dfs_core::host::DescribedNodes;
@@ -181,7 +182,7 @@ impl NamespaceServer {
         let mirrors = self.worst_mirrors().await?;
         problems.extend(mirrors.iter().filter_map(|it| Some(Problem::MirrorFaulty(it.place.root, it.fault()?))));
         let (capacity_bytes, available_bytes, usable) =
-            space(&known, registered.iter().zip(&storage), settings.replication);
+            space(&known, registered.iter().zip(&storage), &settings, *totals.coding);
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
@@ -229,6 +230,7 @@ impl NamespaceServer {
             gateways: gateways.into(),
             excused_members,
             mirrors: mirrors.into(),
+            coding: (settings.is_coding() || totals.coding.has_parity()).then_some(*totals.coding).into(),
         };
         let mut summary = summary.diagnosed();
         let named = summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();
@@ -242,7 +244,8 @@ impl NamespaceServer {
 pub(super) fn space<'n>(
     known: &StorageNodes,
     nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
-    replication: u8,
+    settings: &ClusterSettings,
+    coding: CodingTotals,
 ) -> (u64, u64, UsableSpace) {
     let alive = nodes.filter(|(_, status)| status.health == Health::Alive);
     let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
@@ -253,7 +256,8 @@ pub(super) fn space<'n>(
     let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
     let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
     nodes.retain(|space| known.get(space.node).is_some_and(|record| record.mode.stays()));
-    (capacity_bytes, available_bytes, capacity::usable(&nodes, replication))
+    let as_copies = capacity::usable(&nodes, settings.replication);
+    (capacity_bytes, available_bytes, as_copies.with_coding(coding, settings.replication, settings.is_coding()))
 }
 
 /// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first, and `explained` ones last.

@@ -28,7 +28,7 @@ impl NamespaceServer {
         if status.iter().any(|node| node.health == Health::Unknown) {
             return Err(Refusal::Unavailable);
         }
-        let (.., usable) = overview::space(&known, records.iter().zip(&status), settings.replication);
+        let (.., usable) = overview::space(&known, records.iter().zip(&status), &settings, *counters.coding);
 
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
         let (files, are_nodes_full) = (counters.files, !blocking_disks(&records, &status, quorum).is_empty());

@@ -147,6 +147,11 @@ impl FreedSpace {
         progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
     }
 
+    /// Returns the last log entry that a reported backup has.
+    pub fn backed_up(&self) -> Option<u64> {
+        self.progress.lock().backed_up
+    }
+
     /// Returns the size of the largest backup that a storage node has reported to this leader, in bytes.
     pub fn backup_bytes(&self) -> u64 {
         self.progress.lock().backup_bytes

@@ -3,11 +3,16 @@
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
+use crate::metadata::repair_scheduler::{OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId};
-use dfs_core::limit::{COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use dfs_core::limit::{
+    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
+};
 use dfs_core::liveness::NodeStatus;
-use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
+use dfs_core::meta::{
+    self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies, UncountSpreadCopies,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
@@ -19,7 +24,9 @@ use dfs_core::wire::membership::{
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
 use dfs_transport::endpoint::InboundRequest;
+use dfs_transport::identity::PeerIdentity;
 use ractor::ActorRef;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -87,8 +94,16 @@ impl WatcherArguments {
             return Err(Refusal::TooLarge);
         }
         let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
-        let alive = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
-        let checked = self.raft.read(move |view| meta::check_inventory(view, node, &alive, &request)).await?;
+        let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        let checked = self.raft.read(move |view| {
+            meta::check_inventory(
+                view,
+                node,
+                meta::OtherCopies { alive: &alive, is_one_per_host: has_six_hosts },
+                &request,
+            )
+        });
+        let checked = checked.await?;
         self.raft.check_history()?;
         Ok(if is_newest { checked } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..checked } })
     }
@@ -122,12 +137,13 @@ impl WatcherArguments {
         if records.len() > DROPPED_COPIES_MAX {
             return Err(Refusal::TooLarge);
         }
-        let alive = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
         if alive.is_empty() {
             let drops = self.raft.look_up(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
-        self.raft.write(UncountCopies { node, incarnation, records, alive }).await
+        let command = UncountCopies { node, incarnation, records, alive };
+        if has_six_hosts { self.raft.write(UncountSpreadCopies(command)).await } else { self.raft.write(command).await }
     }
 
     async fn register(
@@ -253,7 +269,7 @@ impl WatcherArguments {
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
         copying.truncate(COPIES_AT_ONCE_MAX);
         let (orders, surplus) = self.repair.orders(node, copying, inbound.deadline).await?;
-        let orders = self.permit(node, orders)?;
+        let orders = self.permit((node, &inbound.peer), orders)?;
         let released = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
         let freed = match released > deleted_before && !is_deleting {
             true => self.raft.read_local(move |view| meta::freed_blobs(view, deleted_before, released)).await?,
@@ -262,7 +278,8 @@ impl WatcherArguments {
         let state = self.raft.state();
         let settings = state.settings.ok_or(Refusal::Unavailable)?;
         let (cluster_time, members) = (state.cluster_time, state.members);
-        let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup));
+        let for_coding = if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
+        let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup).min(for_coding));
         let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
         Ok(HeartbeatReply {
@@ -284,12 +301,25 @@ impl WatcherArguments {
         })
     }
 
-    /// Adds the tokens with which the storage nodes that receive copies accept them from `source`.
-    fn permit(&self, source: NodeId, mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
-        let issuer = TokenIssuer::new(&self.raft)?;
+    /// Adds the tokens with which the storage nodes that receive copies accept them from `source`, and those with which it can
+    /// read the members of a stripe.
+    fn permit(&self, (source, peer): (NodeId, &PeerIdentity), mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
+        let (issuer, reader) = (TokenIssuer::new(&self.raft)?, peer.client_name());
         for order in &mut orders {
-            if let OrderTask::Copy { chunk, epoch, checksum, copy, .. } = order.task {
+            if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
+            | OrderTask::Rebuild { chunk, epoch, checksum, copy, .. } = order.task
+            {
                 order.token = issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
+            }
+            let (blob, stripes) = match &mut order.task {
+                OrderTask::Rebuild { chunk, sources, .. } => (chunk.blob, std::slice::from_mut(sources)),
+                OrderTask::Encode { chunk, stripes } => (chunk.blob, &mut stripes[..]),
+                OrderTask::Copy { .. } | OrderTask::Verify { .. } => continue,
+            };
+            for stripe in stripes {
+                let holders = stripe.members.iter().flat_map(|member| &member.holders).map(|holder| holder.node);
+                let (holders, tokens) = issuer.readable(blob, BTreeSet::from_iter(holders), &reader);
+                stripe.tokens = holders.into_iter().map(|holder| holder.node).zip(tokens).collect();
             }
         }
         Ok(orders)
@@ -311,6 +341,10 @@ impl WatcherArguments {
                 Report::Copies { report, proofs } => copies.push((report, proofs)),
                 Report::Written { report, proofs } => written.push((report, proofs)),
                 Report::Receipt { receipt, proof } => receipts.push((receipt, proof)),
+                // If this message is lost, the order is given again.
+                Report::Encoded { group, checksums } => {
+                    let _ = self.repair.seat.cast(RepairMessage::Encoded(reporter, group, checksums));
+                }
                 Report::Damaged { chunk, epoch } => {
                     receipts.push((Receipt::of_damage(chunk, epoch), CopyProof::default()));
                 }

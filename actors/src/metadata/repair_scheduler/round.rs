@@ -5,7 +5,7 @@
 use super::RepairArguments;
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
-use dfs_core::repair::{GroupFacts, GroupId, GroupScan, ScanCursor, ScanRange};
+use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor, ScanRange};
 use dfs_core::wire::membership::OrderMark;
 use dfs_engine::raft::StateView;
 
@@ -32,21 +32,25 @@ pub struct FoundGroups {
     pub unindexed: Vec<GroupId>,
     /// The groups that were read for rebalancing, and where that search continues.
     pub movable: Option<(Vec<GroupFacts>, Option<ScanCursor>)>,
+    /// The same for erasure coding.
+    pub convertible: Option<(Vec<GroupFacts>, Option<ScanCursor>)>,
+    /// The state of erasure coding.
+    pub coding: CodingProgress,
 }
 
 impl RepairRound {
-    /// Reads the groups in `due` from the metadata, and the groups of the pages for repair and for rebalancing.
+    /// Reads the groups in `due` from the metadata, and the groups of the pages for repair, for rebalancing and for erasure coding.
     pub async fn read(
         arguments: &RepairArguments,
         due: Vec<GroupId>,
         page: Option<GroupScan>,
-        moves: Option<GroupScan>,
+        searches: [Option<GroupScan>; 2],
     ) -> RepairRound {
         let leadership = arguments.raft.leadership();
         let mark = OrderMark { term: leadership.term, index: leadership.applied };
         let (places, scan) = (due.clone(), page.clone());
         // If the read fails, the Raft engine ends, and the `RaftActor` reports it.
-        let found = arguments.raft.read_local(move |view| read(view, places, scan, moves)).await.ok();
+        let found = arguments.raft.read_local(move |view| read(view, places, scan, searches)).await.ok();
         RepairRound { mark, due, page, found }
     }
 }
@@ -55,7 +59,7 @@ fn read(
     view: &StateView,
     mut places: Vec<GroupId>,
     page: Option<GroupScan>,
-    moves: Option<GroupScan>,
+    [moves, conversions]: [Option<GroupScan>; 2],
 ) -> Result<FoundGroups, StateError> {
     let (mut next, mut unindexed) = (None, Vec::new());
     if let Some(scan) = page {
@@ -66,12 +70,18 @@ fn read(
         next = cursor;
         places.extend(groups);
     }
-    let mut movable = None;
-    if let Some(scan) = moves {
+    let search = |scan: GroupScan| {
         let (groups, next) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
-        movable = Some((meta::group_facts(view, &groups)?, next));
-    }
+        Ok::<_, StateError>((meta::group_facts(view, &groups)?, next))
+    };
+    let (movable, convertible) = (moves.map(search).transpose()?, conversions.map(search).transpose()?);
+    let counters = meta::counters(view)?;
+    let (time, next_blob, totals) = (counters.time, counters.next_blob, counters.coding);
+    let (applied, may_code) = (view.applied()?, meta::may_code(view, time)?);
+    let coding = CodingProgress { time, applied, next_blob, totals: *totals, may_code };
+    // Parity is repaired together with its data.
+    places.iter_mut().for_each(|(_, group)| *group = group.data());
     places.sort_unstable();
     places.dedup();
-    Ok(FoundGroups { groups: meta::group_facts(view, &places)?, next, unindexed, movable })
+    Ok(FoundGroups { groups: meta::group_facts(view, &places)?, next, unindexed, movable, convertible, coding })
 }

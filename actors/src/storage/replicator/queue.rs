@@ -16,7 +16,7 @@ use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, ORDER_WITHIN_MS, ORDERS_PER_HEARTBEAT_MAX};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::CopyPermit;
-use dfs_core::wire::membership::{CopyOrder, OrderMark};
+use dfs_core::wire::membership::{CopyOrder, OrderMark, StripeSources};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,6 +45,19 @@ pub struct QueuedCopy {
     pub deadline: Instant,
     /// Whether an upload or the metadata leader requested this copy.
     pub origin: CopyOrigin,
+    /// Where the bytes come from.
+    pub work: CopyWork,
+}
+
+/// Where the bytes of a copy come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyWork {
+    /// They are on the own disk.
+    Stored,
+    /// They are computed from these other members of their stripe.
+    Rebuild(Box<StripeSources>),
+    /// They are the parity of these stripes, and only their checksums are reported.
+    Encode(Vec<StripeSources>),
 }
 
 /// Who requested a copy: an upload or the metadata leader. Also contains what the report about the copy needs.

@@ -5,10 +5,12 @@
 //! target already has the chunk. The target then reads the stored chunk back from disk.
 
 use super::read_back::read_back;
+use super::rebuild::ComputedChunk;
 use super::{LIMITS, STALL, already_held, on_disk, send_and_listen};
 use crate::storage::storage_node::{StorageNode, destination};
 use dfs_core::checksum::ChunkHasher;
 use dfs_core::id::{ChunkId, Epoch};
+use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteReplica, WriteTrailer};
@@ -47,6 +49,9 @@ pub enum CopyError {
     /// The target node has different data for the same chunk.
     #[error("the target holds other bytes for this chunk and epoch")]
     Conflict,
+    /// This node has computed the chunk from its stripe, and has got another checksum.
+    #[error("the chunk that was computed from its stripe has another checksum")]
+    Disagrees,
 }
 
 /// Copies a chunk from this node to another one.
@@ -109,6 +114,36 @@ async fn copy_once(
     };
     send.finish()?;
     if written.checksum == checksum { Ok(written) } else { Err(CopyError::Conflict) }
+}
+
+/// Like [`copy_to`], for a chunk that this node has computed and checked.
+pub async fn send_computed(
+    node: &StorageNode,
+    job: CopyJob,
+    computed: &ComputedChunk,
+) -> Result<ReplicaWritten, CopyError> {
+    let (CopyJob { chunk, epoch, target, permit }, ComputedChunk { bytes, sums }, began) =
+        (job, computed, Instant::now());
+    let request = WriteReplica { chunk, epoch, length: sums.length, permit };
+    let (mut send, mut receive) =
+        node.peers.open_transfer(&destination(target), &request, LIMITS, STALL).await?.into_split();
+    let written: ReplicaWritten = match already_held(&mut receive).await? {
+        Some(_) => receive.receive_message().await?,
+        None => {
+            let sending = async {
+                for piece in bytes.chunks(DISK_PIECE_BYTES) {
+                    send.send_payload(bytes.slice_ref(piece)).await?;
+                }
+                send.send_message(&WriteTrailer { sums: sums.clone() }).await
+            };
+            let written =
+                send_and_listen(sending, |error| matches!(error, CallError::Broken), receive.receive_message()).await?;
+            node.traffic.lock().repairs.record(sums.length, began.elapsed());
+            written
+        }
+    };
+    send.finish()?;
+    if written.checksum == sums.checksum() { Ok(written) } else { Err(CopyError::Conflict) }
 }
 
 /// Sends the bytes of a chunk, and its checksums if the bytes match them.

@@ -58,9 +58,9 @@ pub struct UploadArgs {
     /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     replication: Option<u8>,
-    /// Size of a chunk: a multiple of 64KiB, at most 64MiB
-    #[arg(long, value_name = "SIZE", default_value = "4MiB", value_parser = chunk_size)]
-    chunk_size: ChunkSize,
+    /// Size of a chunk: a multiple of 64KiB, at most 64MiB [default: 4MiB, or less with erasure coding]
+    #[arg(long, value_name = "SIZE", value_parser = chunk_size)]
+    chunk_size: Option<ChunkSize>,
     /// Number of chunks to upload in parallel [default: 6, and more over a long round trip]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,

@@ -1,7 +1,7 @@
 //! Assigns storage nodes to the groups of an open blob. Repeating a command has no further effect.
 
 use super::{charge, report};
-use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
+use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
@@ -117,10 +117,7 @@ fn check_wanted(
         let can_come = epoch <= group.current().epoch || Some(epoch.0) == next;
         return if can_come { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
     }
-    let can_come = index.0 == open.groups
-        && epoch == Epoch::FIRST
-        && index.0 < open.groups_max()
-        && index <= ChunkIndex(u32::MAX).group();
+    let can_come = index.0 == open.groups && epoch == Epoch::FIRST && index.0 < open.groups_max() && !index.is_parity();
     if can_come { Ok(None) } else { Err(Refusal::Malformed.into()) }
 }
 

@@ -3,6 +3,7 @@
 //! A copy counts while its node still has the store (data directory) with the copy. The *generation* of a node
 //! increases when the node registers with another store.
 
+use crate::erasure::SpreadLimit;
 use crate::id::NodeId;
 use crate::location::Domains;
 use crate::mask::ChunkMask;
@@ -14,7 +15,7 @@ use std::collections::btree_map::Entry;
 
 /// Caches the records of storage nodes during one query.
 #[derive(Debug, Default)]
-pub struct StoreGenerations(BTreeMap<NodeId, Option<NodeRecord>>);
+pub struct StoreGenerations(BTreeMap<NodeId, Option<NodeRecord>>, Option<SpreadLimit>);
 
 impl StoreGenerations {
     /// Returns true if the node still has the store (data directory) with these copies.
@@ -98,6 +99,15 @@ impl StoreGenerations {
     /// Returns the failure domains of a node.
     pub fn domains(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Domains, StateError> {
         Ok(self.of(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
+    }
+
+    /// Returns how the members of a stripe must at least be spread over the nodes that stay in the cluster.
+    pub fn spread_limit(&mut self, view: &dyn StateReader) -> Result<SpreadLimit, StateError> {
+        if let Some(limit) = self.1 {
+            return Ok(limit);
+        }
+        let staying = query::all_nodes(view)?.into_iter().filter(|node| node.mode.stays());
+        Ok(*self.1.insert(SpreadLimit::of(Vec::from_iter(staying.map(|node| node.location.domains())).into_iter())))
     }
 
     /// Returns the record of a node, or `None` if the node has never registered.

@@ -8,6 +8,7 @@
 //! - *repair needs* has a key for each group whose own record shows that it needs repair ([`RecordedNeed`]). An upload whose
 //!   chunks are reported with all copies never gets such a key.
 
+use crate::erasure::{Coding, CodingStage};
 use crate::id::{BlobNumber, GroupIndex, NodeId};
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::meta::cluster::query;
@@ -33,7 +34,7 @@ impl GroupEntries {
         let holders = group.into_iter().flat_map(GroupRecord::holders);
         GroupEntries {
             placed: holders.map(|holder| (holder.node, holder.generation, place)).collect(),
-            need: group.and_then(|group| need(group, replication)).map(|need| (need, place)),
+            need: group.and_then(|group| need(place.1, group, replication)).map(|need| (need, place)),
         }
     }
 
@@ -70,8 +71,14 @@ impl Key for RecordedNeed {
 
 /// Returns the repair that a group needs according to its record. Nodes that have died, restarted or registered with
 /// another store are not considered.
-fn need(group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
-    let mut need = None;
+fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
+    let is_changing = group.coding.is_some_and(|coding| coding.stage != CodingStage::Coded);
+    if is_changing && index.is_parity() {
+        return None;
+    }
+    let replication = group.coding.map_or(replication, |coding| coding.copies(index, replication));
+    // The leader must look at a group until it has reached its next stage.
+    let mut need = is_changing.then_some(RecordedNeed::Checks);
     for slot in group.known().slots() {
         let holders = group.holders().iter().filter(|holder| holder.held.has(slot));
         let (copies, checked) = (holders.clone().count(), holders.filter(|holder| holder.verified.has(slot)).count());
@@ -175,7 +182,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Deletes the record and the index entries of a group of chunks. Groups must be deleted with this function only.
+    /// Deletes the record and the index entries of a group of chunks, and those of its parity. Groups must be deleted with this function only.
     /// `replication` is the number of copies that each chunk of the blob should have.
     pub fn delete_group(
         &mut self,
@@ -183,8 +190,30 @@ impl Transaction<'_> {
         index: GroupIndex,
         replication: u8,
     ) -> Result<(), MetadataError> {
+        if !index.is_parity() && self.get(GROUPS, (number, index))?.is_some_and(|group| group.coding.is_some()) {
+            self.delete_group(number, index.parity(), replication)?;
+        }
         self.index_group((number, index), None, (replication, replication))?;
         self.delete(GROUPS, (number, index));
+        Ok(())
+    }
+
+    /// Changes what the records of a group and of its parity say about their coding. When the stage changes towards a deletion, no copy
+    /// counts as verified any more: its last check may be weeks ago.
+    pub fn set_coding(
+        &mut self,
+        (number, index): GroupId,
+        coding: Coding,
+        replication: u8,
+    ) -> Result<(), MetadataError> {
+        for index in [index.data(), index.parity()] {
+            let mut group = GROUPS.referred(&self.state, (number, index))?;
+            let stage = group.coding.replace(coding).map(|old| old.stage);
+            if stage != Some(coding.stage) && coding.stage != CodingStage::Coded {
+                group.doubt_all();
+            }
+            self.put_group(number, index, &group, replication)?;
+        }
         Ok(())
     }
 
@@ -199,6 +228,9 @@ impl Transaction<'_> {
         let known = self.get(GROUPS, place)?;
         let (old, new) = (GroupEntries::of(place, known.as_ref(), before), GroupEntries::of(place, group, after));
         old.replace_by(&new, &mut self.state);
+        if !place.1.is_parity() {
+            self.counters.coding.replace(known.as_ref().and_then(|it| *it.coding), group.and_then(|it| *it.coding));
+        }
         let chunks = |group: Option<&GroupRecord>| group.map_or(0, |group| u64::from(group.known().count()));
         self.counters.chunks = (self.counters.chunks + chunks(group)).saturating_sub(chunks(known.as_ref()));
         Ok(())

@@ -1,12 +1,15 @@
 //! Tells readers where the chunks of a blob are.
 
 use super::generation::StoreGenerations;
+use crate::erasure::Coding;
 use crate::id::{BlobId, GroupIndex};
 use crate::limit::LOCATE_PAGE_MAX;
 use crate::meta::record::{BlobRecord, BlobState};
 use crate::meta::state::GROUPS;
 use crate::meta::table::{StateError, StateReader};
-use crate::wire::metadata::{ChunkLocation, GroupHolder, GroupLocations, LocateGroups, LocateOpenBlob};
+use crate::wire::metadata::{
+    ChunkLocation, GroupHolder, GroupLocations, LocateGroups, LocateOpenBlob, ParityLocations,
+};
 
 /// Returns the storage nodes that hold consecutive groups of a stored blob. Copies are left out if their node now has another
 /// data directory.
@@ -57,5 +60,10 @@ fn of_group(
             });
         }
     }
-    Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders })
+    let mut parity = None;
+    if let Some(Coding { stage, shape, .. }) = group.coding.filter(|_| !index.is_parity()) {
+        let GroupLocations { epoch, chunks, holders, .. } = of_group(view, blob, index.parity(), generations)?;
+        parity = Some(ParityLocations { stage, shape, epoch, chunks, holders });
+    }
+    Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders, parity: parity.into() })
 }

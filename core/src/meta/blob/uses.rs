@@ -4,6 +4,7 @@
 //! Most blobs have one user for life. So the record of a blob has room for one, and only others need a row of their own.
 
 use super::freed;
+use crate::erasure::{Coding, CodingStage, LIKE_COPIES};
 use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, VersionId};
@@ -174,6 +175,9 @@ pub fn set_redundancy(
         tx.index_group((number, index), Some(&group), (before, after))?;
         if has_changed {
             tx.put(GROUPS, (number, index), &group);
+        }
+        if let Some(coding) = group.coding.filter(|_| !(2..=LIKE_COPIES).contains(&after)) {
+            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, after)?;
         }
     }
     tx.put(BLOBS, number, &BlobRecord { redundancy, ..record });

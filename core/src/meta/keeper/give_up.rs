@@ -4,6 +4,7 @@
 //! it is. Both get a row that ends the alarm and the wait of drains. Repair still takes care of every chunk that has a copy.
 
 use crate::id::{InodeId, NodeId};
+use crate::location::Domains;
 use crate::meta::commit::upload;
 use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
 use crate::meta::inode::trash::RemovalGrace;
@@ -19,7 +20,7 @@ use crate::model::{
 };
 use crate::name::FileName;
 use crate::refusal::Refusal;
-use crate::repair::ChunkFacts;
+use crate::repair::GroupFacts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ use std::collections::BTreeSet;
 pub struct GiveUpKeeper {
     /// What the administrator has asked for.
     pub request: GiveUp,
-    /// The storage nodes that are not dead, or are in maintenance. A chunk with a copy on one of them is not lost.
+    /// The storage nodes that are not dead, or are in maintenance. A chunk that can be read or decoded from them is not lost.
     pub present: BTreeSet<NodeId>,
 }
 
@@ -39,8 +40,9 @@ pub fn give_up(tx: &mut Transaction<'_>, command: &GiveUpKeeper) -> Result<Given
     if !keeper.keeps(&tx.state, lost.0)? {
         return Err(Refusal::NotFound.into());
     }
-    let is_lost = |it: &ChunkFacts| !it.copies.iter().any(|copy| copy.counts && command.present.contains(&copy.node));
-    let has_lost = group_facts::group_facts(&tx.state, &[lost])?.iter().any(|group| group.chunks.iter().any(is_lost));
+    let present = |node| command.present.contains(&node).then(Domains::default);
+    let lacks_chunk = |group: &GroupFacts| group.chunks.iter().any(|chunk| group.worth(chunk, &present).copies == 0);
+    let has_lost = group_facts::group_facts(&tx.state, &[lost])?.iter().any(lacks_chunk);
     let name = keeper.name(&tx.state)?;
     let place = EventPlace::new(id.inode().unwrap_or(InodeId::ROOT), name.as_bytes());
     if !has_lost {

@@ -40,9 +40,10 @@ use crate::meta::keeper::give_up::GiveUpKeeper;
 use crate::meta::keeper::{copies, give_up};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
+use crate::meta::replica::coding::{AdvanceCoding, RecordOldClient};
 use crate::meta::replica::receipt::RecordReceipts;
-use crate::meta::replica::surplus::UncountCopies;
-use crate::meta::replica::{receipt, surplus};
+use crate::meta::replica::surplus::{UncountCopies, UncountSpreadCopies};
+use crate::meta::replica::{coding, receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::snapshot::schedule::RunSchedule;
 use crate::meta::snapshot::{catalog, role, root, round, schedule};
@@ -64,7 +65,7 @@ use crate::model::{
     SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReplication, SkipRevocationLists, StoredObject,
 };
-use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, SetMirroredFacts, TakeMirrorSnapshot};
+use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, OrderOutcome, SetMirroredFacts, TakeMirrorSnapshot};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule, SnapshotInfo,
 };
@@ -244,6 +245,9 @@ commands! {
     once       TakeMirrorSnapshot => MirrorGoal,   round::take_snapshot;
     once       AdvanceMirror   => (),              round::advance;
     once       SetMirroredFacts => (),             round::set_facts;
+    repeatable AdvanceCoding   => (),              coding::advance;
+    repeatable UncountSpreadCopies => DroppedCopies, surplus::uncount_spread;
+    repeatable RecordOldClient => (),              coding::record_old_client;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -267,6 +271,11 @@ impl Command {
             Command::RecordRevocations(RecordRevocations { entries }) => {
                 entries.iter().map(Revoked::level).max().unwrap_or_default()
             }
+            Command::RecordReceipts(RecordReceipts { receipts, .. })
+                if receipts.iter().any(|receipt| receipt.outcome == OrderOutcome::Disagrees) =>
+            {
+                FormatLevel::SECOND
+            }
             _ => self.level_of_row(),
         }
     }
@@ -289,7 +298,9 @@ impl Command {
             Command::DeleteFiles(DeleteFiles { files, .. }) => files.len(),
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
-            Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
+            Command::UncountCopies(UncountCopies { records, .. })
+            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies { records, .. })) => records.len(),
+            Command::AdvanceCoding(AdvanceCoding { steps, .. }) => steps.len(),
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             Command::ReclaimSpace(_)
@@ -509,7 +520,12 @@ impl fmt::Display for Command {
             Command::ReclaimSpace(ReclaimSpace { deleted_before, expired_uploads, .. }) => {
                 write!(f, "reclaim space (deleted before {deleted_before}, {} expired uploads)", expired_uploads.len())
             }
-            Command::UncountCopies(UncountCopies { node, incarnation, records, .. }) => {
+            Command::AdvanceCoding(AdvanceCoding { steps, .. }) => {
+                write!(f, "advance the coding of {} groups", steps.len())
+            }
+            Command::RecordOldClient(RecordOldClient { name }) => write!(f, "record the old client {name}"),
+            Command::UncountCopies(UncountCopies { node, incarnation, records, .. })
+            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies { node, incarnation, records, .. })) => {
                 write!(f, "drop up to {} surplus copies of node {node} (incarnation {incarnation})", records.len())
             }
             Command::RecordReceipts(RecordReceipts { reporter, incarnation, receipts }) => {

@@ -1,7 +1,8 @@
 //! The records of blobs and uploads. A blob is the bytes of one upload. It never changes, and knows no names.
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
-use crate::id::{BlobId, BlobNumber, ChunkIndex, UploadNonce};
+use crate::erasure::{GroupShape, coded_bytes};
+use crate::id::{BlobId, BlobNumber, ChunkIndex, GroupIndex, UploadNonce};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
 use crate::name::FileName;
@@ -9,6 +10,7 @@ use crate::quorum::Redundancy;
 use crate::time::{ClusterTime, FileTime};
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The record of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +148,12 @@ impl BlobRecord {
         u32::try_from(group_count(self.chunk_size.chunk_count(self.length().unwrap_or(0)))).unwrap_or(u32::MAX)
     }
 
+    /// Returns the shape of one of its groups, if the blob is stored and erasure coding would save enough.
+    pub fn coded_shape(&self, index: GroupIndex) -> Option<GroupShape> {
+        let bytes = self.length().filter(|bytes| coded_bytes(*bytes, self.chunk_size, self.copies()).is_ok())?;
+        Some(GroupShape::of(bytes, self.chunk_size, index)).filter(|shape| shape.is_sound())
+    }
+
     /// Returns the length of a reported chunk in bytes. For an upload that was given up, returns the chunk size.
     pub fn chunk_length(&self, index: ChunkIndex) -> u32 {
         match &self.state {
@@ -165,4 +173,12 @@ impl Record for BlobRecord {
             _ => true,
         }
     }
+}
+
+/// The clients that cannot decode stripes, each with the time at which it was last recorded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldClients(pub BTreeMap<String, ClusterTime>);
+
+impl Record for OldClients {
+    const VERSION: u8 = 1;
 }

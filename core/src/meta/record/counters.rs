@@ -1,5 +1,6 @@
 //! Counters and totals of the whole cluster, in one record.
 
+use crate::erasure::CodingTotals;
 use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
 use crate::position::LogPosition;
@@ -78,6 +79,8 @@ pub struct Counters {
     pub snapshot_bytes: Added<2, u64>,
     /// Number of directories with a role in a mirror.
     pub mirrors: Added<2, u64>,
+    /// The bytes of the groups with parity.
+    pub coding: Added<2, CodingTotals>,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -138,6 +141,7 @@ impl Default for Counters {
             snapshot_roots: Added::default(),
             snapshot_bytes: Added::default(),
             mirrors: Added::default(),
+            coding: Added::default(),
         }
     }
 }

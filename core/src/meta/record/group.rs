@@ -9,6 +9,8 @@
 //! but readers still try it. It counts again when its node reads it back, and is forgotten when another copy counts.
 
 use crate::checksum::Digest;
+use crate::erasure::Coding;
+use crate::format::{Added, FormatLevel};
 use crate::id::{Epoch, Incarnation, NodeId};
 use crate::mask::ChunkMask;
 use crate::meta::table::Record;
@@ -26,6 +28,8 @@ pub struct GroupRecord {
     holders: Vec<NodeCopies>,
     /// True once a storage node was permitted to delete a surplus copy. Late reports of the upload can name this copy.
     closed: bool,
+    /// Present if the group has parity, or is the parity of another one. Both records have the same value.
+    pub coding: Added<2, Option<Coding>>,
 }
 
 /// The storage nodes that are assigned to a group of chunks in one epoch.
@@ -95,7 +99,8 @@ impl GroupRecord {
     /// Creates a group with its first placement (assigned storage nodes) and no chunks.
     pub fn new(epoch: Epoch, nodes: Vec<PlacedNode>) -> GroupRecord {
         let placement = Placement { epoch, nodes, chunks: ChunkMask::EMPTY };
-        GroupRecord { placements: vec![placement], checksums: Vec::new(), holders: Vec::new(), closed: false }
+        let (checksums, holders, coding) = Default::default();
+        GroupRecord { placements: vec![placement], checksums, holders, closed: false, coding }
     }
 
     /// Returns all placements of the group (the storage nodes that were assigned in each epoch), ordered by epoch.
@@ -165,7 +170,7 @@ impl GroupRecord {
             |placed: &PlacedNode| self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot));
         let nodes: Vec<&PlacedNode> = nodes.iter().filter(|placed| !is_bad(placed)).collect();
         if !nodes.is_empty() {
-            self.forget(slot, |holder| holder.bad.has(slot));
+            self.forget_bad(slot);
         }
         let slot = ChunkMask::of(slot);
         for placed in nodes {
@@ -199,6 +204,11 @@ impl GroupRecord {
         if let Some(incarnation) = checked_in {
             holder.check(mask, incarnation);
         }
+    }
+
+    /// Removes the record of the bad copy of a chunk, if it has one.
+    pub fn forget_bad(&mut self, slot: u32) {
+        self.forget(slot, |holder| holder.bad.has(slot));
     }
 
     fn recorded_on(&mut self, slot: u32, placed: PlacedNode) -> Option<&mut NodeCopies> {
@@ -299,6 +309,7 @@ impl Placement {
 
 impl Record for GroupRecord {
     const VERSION: u8 = 1;
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
 
     fn is_sound(&self) -> bool {
         let known = self.known();
@@ -306,6 +317,7 @@ impl Record for GroupRecord {
         let Some((_, older)) = self.placements.split_last() else { return false };
         self.placements.is_sorted_by(|a, b| a.epoch < b.epoch)
             && older.iter().all(|placement| !placement.chunks.is_empty())
+            && self.coding.is_none_or(|coding| coding.shape.is_sound())
             && total == known.count()
             && self.checksums.len() == known.count() as usize
             && self.holders.iter().all(|holder| holder.is_sound(known))

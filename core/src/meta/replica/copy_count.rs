@@ -12,7 +12,7 @@ use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{KeeperRole, NodeMode};
 use crate::refusal::Refusal;
-use crate::repair::{ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
+use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
 use crate::wire::metadata::{
     ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind, KeeperAtRisk,
 };
@@ -39,7 +39,8 @@ pub fn count_copies(
     let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
     let (places, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
     let mut groups = group_facts::group_facts(view, &places)?;
-    groups.retain(|group| group.purpose != FileStatus::Gone);
+    // The data chunks show the state of their stripes. Parity matters by itself only on a node that is to go.
+    groups.retain(|group| group.purpose != FileStatus::Gone && (without.is_some() || !group.group.is_parity()));
     let mut page = CountedCopies { next, ..CountedCopies::default() };
     let (mut room, mut passed) = (PageBudget::new(u32::MAX), 0);
     for blob in groups.chunk_by(|a, b| a.blob == b.blob) {
@@ -51,7 +52,7 @@ pub fn count_copies(
         let lacking = if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
         let listed = |groups: &[GroupFacts], totals, is_at_risk: bool| {
             let lost = groups.iter().find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
-            let lost = lost.map(|group| (group.blob, group.group));
+            let lost = lost.map(|group| (group.blob, group.group.data()));
             if is_at_risk { at_risk(view, requester, &blob[0], totals, lost) } else { Ok(Vec::new()) }
         };
         let files = listed(&counted, totals, totals.under_replicated > 0 || totals.misplaced > 0)?;
@@ -87,10 +88,10 @@ fn split(
     {
         return Ok((groups.to_vec(), Vec::new()));
     }
-    let has_copy = |chunk: &ChunkFacts| chunk.copies.iter().any(|copy| copy.counts && live.contains_key(&copy.node));
+    let domains = |node| live.get(&node).map(|(_, domains)| *domains);
     let parts = groups.iter().map(|group| {
-        let (chunks, lost) = group.chunks.iter().cloned().partition(has_copy);
-        (GroupFacts { chunks, ..*group }, GroupFacts { chunks: lost, ..*group })
+        let (chunks, lost) = group.chunks.iter().cloned().partition(|chunk| group.worth(chunk, &domains).copies > 0);
+        (group.with_chunks(chunks), group.with_chunks(lost))
     });
     Ok(parts.unzip())
 }
@@ -132,12 +133,19 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
         }
         let others = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
         let copies = others().filter(|(mode, _)| without.is_none() || mode.stays()).count();
-        let under_replicated = u64::from(copies < usize::from(group.replication));
+        let worth = |counts: &dyn Fn(NodeMode) -> bool| {
+            let domains =
+                |node| live.get(&node).filter(|(mode, _)| Some(node) != without && counts(*mode)).map(|it| it.1);
+            group.worth(chunk, &domains)
+        };
+        let under_replicated = u64::from(worth(&|mode| without.is_none() || mode.stays()).missing() > 0);
         let under_replicated_bytes = under_replicated * u64::from(chunk.length);
         let domains: Vec<Domains> = others().filter(|(mode, _)| mode.stays()).map(|(_, domains)| *domains).collect();
         let free = live.iter().filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
-        let is_misplaced =
-            without.is_none() && under_replicated == 0 && can_improve(&domains, free.map(|(_, (_, domains))| *domains));
+        let is_misplaced = without.is_none()
+            && under_replicated == 0
+            && group.coding().is_none()
+            && can_improve(&domains, free.map(|(_, (_, domains))| *domains));
         totals += ChunkTotals {
             chunks: 1,
             copies: copies as u64,
@@ -145,9 +153,9 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
             under_replicated,
             under_replicated_bytes,
             without_active_copy: u64::from(
-                group.purpose == FileStatus::Visible && others().all(|(mode, _)| *mode != NodeMode::Active),
+                group.purpose == FileStatus::Visible && worth(&|mode| mode == NodeMode::Active).copies == 0,
             ),
-            unavailable: u64::from(others().next().is_none()),
+            unavailable: u64::from(worth(&|_| true).copies == 0),
         };
     }
     totals

@@ -1,13 +1,13 @@
 //! Reads groups of chunks for the repair planner.
 
-use crate::id::{ChunkId, ChunkIndex, GroupIndex};
+use crate::id::{BlobNumber, ChunkId, ChunkIndex, GroupIndex};
 use crate::limit::COUNTED_GROUPS_MAX;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::inode::need::BlobNeeds;
-use crate::meta::record::NodeCopies;
+use crate::meta::record::{BlobRecord, GroupRecord, NodeCopies};
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
-use crate::repair::{BadCopy, ChunkFacts, CopyFacts, GroupFacts, GroupId};
+use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, GroupId, ParityFacts};
 use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.
@@ -18,27 +18,54 @@ pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<Gro
     for (number, index) in places {
         let Some(group) = GROUPS.get(view, (*number, *index))? else { continue };
         let Some(record) = BLOBS.get(view, *number)? else { continue };
-        let mut chunks = Vec::new();
-        for slot in group.known().slots() {
-            let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((*number, *index)))?;
-            let chunk = index.chunk(slot);
-            chunks.push(ChunkFacts {
-                chunk: ChunkId { blob: record.id(*number), index: chunk },
-                epoch: placement.epoch,
-                checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((*number, *index)))?,
-                length: record.chunk_length(chunk),
-                copies: copies(view, group.holders(), slot, &mut generations)?,
-            });
-        }
+        let chunks = chunks_of(view, (*number, &record), (*index, &group), &mut generations)?;
+        let parity = match *group.coding {
+            None => record.coded_shape(*index).map_or(ParityFacts::Unsuitable, ParityFacts::Possible),
+            Some(coding) => {
+                let index = if index.is_parity() { index.data() } else { index.parity() };
+                let other = GROUPS.referred(view, (*number, index))?;
+                let others = chunks_of(view, (*number, &record), (index, &other), &mut generations)?;
+                let facts = CodingFacts::new(coding, generations.spread_limit(view)?, index, [&chunks, &others]);
+                ParityFacts::Present(facts.ok_or_else(|| GROUPS.damaged((*number, index)))?.into())
+            }
+        };
         // All groups of a blob have the same status, and it may take long to find.
         let need = match known.filter(|(known, _)| known == number) {
             Some((_, found)) => found,
             None => needs.of(view, *number, &record)?,
         };
         known = Some((*number, need));
-        facts.push(GroupFacts { blob: *number, group: *index, replication: need.copies, purpose: need.status, chunks });
+        facts.push(GroupFacts {
+            blob: *number,
+            group: *index,
+            replication: need.copies,
+            purpose: need.status,
+            chunks,
+            parity,
+        });
     }
     Ok(facts)
+}
+
+fn chunks_of(
+    view: &dyn StateReader,
+    (number, record): (BlobNumber, &BlobRecord),
+    (index, group): (GroupIndex, &GroupRecord),
+    generations: &mut StoreGenerations,
+) -> Result<Vec<ChunkFacts>, StateError> {
+    let mut chunks = Vec::new();
+    for slot in group.known().slots() {
+        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
+        let chunk = index.chunk(slot);
+        chunks.push(ChunkFacts {
+            chunk: ChunkId { blob: record.id(number), index: chunk },
+            epoch: placement.epoch,
+            checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((number, index)))?,
+            length: group.coding.map_or_else(|| record.chunk_length(chunk), |it| it.shape.chunk_length(chunk)),
+            copies: copies(view, group.holders(), slot, generations)?,
+        });
+    }
+    Ok(chunks)
 }
 
 /// Reads the first [`COUNTED_GROUPS_MAX`] groups of a range of chunks, without other chunks. Also returns where to continue.

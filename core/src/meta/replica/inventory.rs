@@ -11,9 +11,10 @@
 //! ([`check_writes`]).
 //!
 //! Chunks with ids that this history of the metadata never gave out are kept. They belong to another history, which an
-//! operator may still want to recover, until the operator gives them up.
+//! operator may still want to recover, until the operator gives them up. So is parity that a recovery has forgotten.
 
-use super::surplus::is_surplus;
+use super::surplus::{OtherCopies, is_surplus};
+use crate::erasure::parity_epoch;
 use crate::id::{BlobNumber, ChunkId, GroupIndex, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use crate::meta::blob::generation::StoreGenerations;
@@ -47,7 +48,7 @@ enum Verdict {
 }
 
 /// Compares chunks on the disk of a storage node with the recorded copies. The chunks must have been stored before `view`
-/// was read, which must have all committed log entries. `alive` contains the storage nodes that are alive; if it is empty,
+/// was read, which must have all committed log entries. If no nodes of `others` are alive,
 /// no surplus copies are found.
 ///
 /// # Errors
@@ -55,12 +56,12 @@ enum Verdict {
 pub fn check_inventory(
     view: &dyn StateReader,
     owner: NodeId,
-    alive: &BTreeSet<NodeId>,
+    others: OtherCopies<'_>,
     request: &CheckInventory,
 ) -> Result<CheckedInventory, StateError> {
-    let mut search = Search::new(view, owner, alive, 0)?;
+    let mut search = Search::new(view, owner, others, 0)?;
     let drops = query::node(view, owner)?.map_or(0, |node| node.drops);
-    let (missing, is_partial) = (search.missing(request)?, alive.is_empty());
+    let (missing, is_partial) = (search.missing(request)?, others.alive.is_empty());
     let mut checked = CheckedInventory { missing, drops, is_partial, ..CheckedInventory::default() };
     for (place, record) in (0..).zip(&request.records) {
         match search.judge(record)? {
@@ -81,7 +82,7 @@ pub fn check_inventory(
 /// Fails if the state cannot be read.
 pub fn check_writes(view: &dyn StateReader, owner: NodeId, request: &CheckWrites) -> Result<CheckedWrites, StateError> {
     let (alive, mut checked) = (BTreeSet::new(), CheckedWrites::default());
-    let mut search = Search::new(view, owner, &alive, request.deleted_before)?;
+    let mut search = Search::new(view, owner, OtherCopies::on(&alive), request.deleted_before)?;
     for (place, record) in (0..).zip(&request.records) {
         match search.judge(record)? {
             Verdict::Garbage => checked.left_over.push(place),
@@ -96,7 +97,7 @@ pub fn check_writes(view: &dyn StateReader, owner: NodeId, request: &CheckWrites
 struct Search<'v> {
     view: &'v dyn StateReader,
     owner: NodeId,
-    alive: &'v BTreeSet<NodeId>,
+    others: OtherCopies<'v>,
     /// See [`CheckWrites::deleted_before`].
     deleted_before: u64,
     cluster: Option<ClusterRecord>,
@@ -110,11 +111,11 @@ impl<'v> Search<'v> {
     fn new(
         view: &'v dyn StateReader,
         owner: NodeId,
-        alive: &'v BTreeSet<NodeId>,
+        others: OtherCopies<'v>,
         deleted_before: u64,
     ) -> Result<Search<'v>, StateError> {
         let (cluster, counters, generations) = (CLUSTER.get(view, ())?, query::counters(view)?, Default::default());
-        Ok(Search { view, owner, alive, deleted_before, cluster, counters, generations, blob: None, group: None })
+        Ok(Search { view, owner, others, deleted_before, cluster, counters, generations, blob: None, group: None })
     }
 
     fn judge(&mut self, stored: &InventoryRecord) -> Result<Verdict, StateError> {
@@ -150,6 +151,10 @@ impl<'v> Search<'v> {
         if self.group.as_ref().is_none_or(|(group, _)| *group != place) {
             self.group = Some((place, GROUPS.get(self.view, place)?));
         }
+        let recorded = self.group.as_ref().and_then(|(_, group)| group.as_ref()?.placement_of(index.slot()));
+        if index.group().is_parity() && recorded.is_none_or(|placement| placement.epoch != epoch) {
+            return Ok(self.judge_unrecorded_parity(stored));
+        }
         let Some((_, Some(group))) = &self.group else {
             return Ok(if is_open { Verdict::Pending } else { Verdict::Garbage });
         };
@@ -165,14 +170,28 @@ impl<'v> Search<'v> {
         }
         let own = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
         let own = own.map(|holder| self.generations.verified(self.view, holder)).transpose()?.flatten();
-        let chunk = (group, slot, record.copies());
+        let chunk = (stored.chunk, group, record.copies());
         Ok(match own {
             // The balancer chooses among the counted copies, because it knows the failure domains.
-            Some(_) if self.alive.contains(&self.owner) => Verdict::Keep,
-            _ if is_surplus(self.view, &mut self.generations, chunk, self.owner, self.alive)? => Verdict::Surplus,
+            Some(_) if self.others.alive.contains(&self.owner) => Verdict::Keep,
+            _ if is_surplus(self.view, &mut self.generations, chunk, self.owner, self.others)? => Verdict::Surplus,
             None => Verdict::ReadBack,
             Some(_) => Verdict::Keep,
         })
+    }
+
+    /// Parity from before the last recovery may be all that protects a file in a newer backup. Other parity was given up.
+    fn judge_unrecorded_parity(&self, stored: &InventoryRecord) -> Verdict {
+        let recovered = self.cluster.as_ref().and_then(|cluster| cluster.skipped_time.last());
+        let is_discarded = stored.chunk.blob.number < self.counters.history.discarded_before;
+        if recovered.is_some_and(|skipped| stored.epoch <= parity_epoch(skipped.end)) && !is_discarded {
+            Verdict::Unknown
+        } else if stored.epoch >= parity_epoch(self.counters.time) {
+            // This epoch can still be recorded.
+            Verdict::Undecided
+        } else {
+            Verdict::Garbage
+        }
     }
 
     /// Returns the recorded copies of the storage node in the range of the request that are not in its list.

@@ -7,8 +7,13 @@
 //!
 //! The newest [`RECEIPTS_KEPT_MAX`] changes are kept in the state. This module never deletes the data of chunks.
 
-use crate::id::{Incarnation, NodeId};
+use super::coding::RecordedStripe;
+use crate::erasure::{Coding, CodingStage};
+use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use crate::location::DomainKind;
+use crate::mask::ChunkMask;
+use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::{CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord};
 use crate::meta::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::meta::table::{MetadataError, QueueBounds, StateError, StateReader};
@@ -54,14 +59,25 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
         return Ok(false);
     }
     let known = group.clone();
+    if let Some(coding) = group.coding.filter(|_| receipt.outcome == OrderOutcome::Disagrees) {
+        // Either host may be wrong. Coded parity was agreed on before, so then it is the reporter.
+        tx.counters.coding.disagreements += 1;
+        if coding.stage == CodingStage::Building && index.is_parity() {
+            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, record.copies())?;
+        }
+        return Ok(true);
+    }
     let change = match (receipt.outcome, receipt.copy) {
         (OrderOutcome::Done { read_back }, _) if group.checksum(slot) != Some(read_back) => return Ok(false),
         (OrderOutcome::Done { read_back }, Some(copy)) => {
-            let Some(replaced) = add_copy(tx, &mut group, slot, &copy, record.copies())? else {
+            let Some(replaced) = add_copy(tx, &mut group, receipt.chunk, &copy, record.copies())? else {
                 return Ok(false);
             };
             group.verify(slot, placed(source), source.incarnation);
             let CopyOrder { target, reason, .. } = copy;
+            if index.is_parity() && reason != CopyReason::Found {
+                note_agreement(tx, &mut group, slot, source)?;
+            }
             let was_counted = reason == CopyReason::Found && holds(&known, slot, source);
             (!was_counted).then_some(CopyChange::Made { target, replaced, reason, read_back })
         }
@@ -78,6 +94,9 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
         return Ok(false);
     }
     tx.put_group(number, index, &group, record.copies())?;
+    if let Some(coding) = group.coding.filter(|_| group.coding != known.coding) {
+        tx.set_coding((number, index), coding, record.copies())?;
+    }
     if let Some(change) = change {
         let is_found = matches!(change, CopyChange::Made { reason: CopyReason::Found, .. });
         tx.counters.copies_made += u64::from(matches!(change, CopyChange::Made { .. }) && !is_found);
@@ -88,6 +107,37 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
     Ok(true)
 }
 
+/// Notes that a node has sent a parity chunk with the recorded checksum. Until another host than that of the encoder has done so, the leader
+/// orders the chunk to be computed, never copied.
+fn note_agreement(
+    tx: &Transaction<'_>,
+    parity: &mut GroupRecord,
+    slot: u32,
+    sender: &NodeRecord,
+) -> Result<(), MetadataError> {
+    let host = |node: &NodeRecord| DomainKind::Host.of(node.location.domains());
+    if let Some(coding) = &mut *parity.coding
+        && tx.node(coding.encoder)?.is_some_and(|encoder| host(&encoder) != host(sender))
+    {
+        coding.agreed = coding.agreed.union(ChunkMask::of(slot));
+    }
+    Ok(())
+}
+
+/// Returns how many members of the stripe of a coded chunk have a disk of their own. Without the copy on `without`, if that is given.
+fn spread_members(
+    tx: &Transaction<'_>,
+    group: &GroupRecord,
+    chunk: ChunkId,
+    without: Option<NodeId>,
+) -> Result<usize, MetadataError> {
+    let Some(coding) = group.coding.filter(|coding| coding.stage == CodingStage::Coded) else { return Ok(0) };
+    let (place, mut generations) = ((chunk.blob.number, chunk.index), StoreGenerations::default());
+    let stripe = RecordedStripe::read(&tx.state, &mut generations, place, (group, coding.shape))?;
+    let holders = stripe.holders(|member, node, _| (member, Some(node)) != (chunk.index, without));
+    Ok(generations.spread_limit(&tx.state)?.assign(&holders).iter().flatten().count())
+}
+
 /// Adds the new copy, and removes the record of the copy that it replaces.
 ///
 /// Returns `None` and changes nothing if the node with the new copy has restarted since the order, or may have deleted the
@@ -95,14 +145,20 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
 fn add_copy(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
-    slot: u32,
+    chunk: ChunkId,
     copy: &CopyOrder,
     replication: u8,
 ) -> Result<Option<Option<NodeId>>, MetadataError> {
     let is_current = |node: &NodeRecord| (node.incarnation, node.drops) == (copy.incarnation, copy.drops);
     let target = tx.node(copy.target)?.filter(is_current);
     let Some(target) = target else { return Ok(None) };
-    let before = counted(tx, group, slot)?;
+    let slot = chunk.index.slot();
+    let (before, members_before) = (counted(tx, group, slot)?, spread_members(tx, group, chunk, None)?);
+    let replication = group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
+    if group.coding.is_some() {
+        // A member can be rebuilt on the disk that has its bad copy.
+        group.forget_bad(slot);
+    }
     // The new copy counts as verified only when its own node reports this.
     group.add_holders(slot, &[placed(&target)]);
     // A node that has begun to drain since the order may be switched off already.
@@ -119,7 +175,8 @@ fn add_copy(
             && lives.as_ref().is_some_and(|node| holder.is_on(placed(node)))
     });
     let is_left_over = copy.reason != CopyReason::StoreLost && (after > before || after > u32::from(replication));
-    let may_go = !counts || is_left_over;
+    // The new copy may be beside another member of its stripe.
+    let may_go = !counts || is_left_over && spread_members(tx, group, chunk, Some(replaced))? >= members_before;
     let is_gone = may_go && group.remove_copy(slot, replaced);
     Ok(Some(is_gone.then_some(replaced)))
 }

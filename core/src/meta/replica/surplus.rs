@@ -5,10 +5,14 @@
 //! copy. The log entry that permits this first removes the copy from the records, and only if enough other copies were
 //! read back by nodes that are alive, in enough failure domains. So there is no moment at which a recorded copy is being deleted.
 //!
+//! A member of a stripe needs no other copies, but all members must keep a disk of their own. See [`is_surplus`].
+//!
 //! Late messages must not count the deleted copy again. Two marks prevent this: [`GroupRecord::drop_copy`] closes the group
 //! to reports of uploads, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes receipts of earlier orders obsolete.
 
-use crate::id::{Incarnation, NodeId};
+use super::coding::RecordedStripe;
+use crate::erasure::CodingStage;
+use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::GroupRecord;
@@ -34,15 +38,56 @@ pub struct UncountCopies {
     pub alive: BTreeSet<NodeId>,
 }
 
-/// Returns true if the chunk at position `slot` of a group does not need its copy on `node`: other nodes have read back
-/// `replication` copies since their start, and these span enough failure domains. Only the nodes in `alive` count.
+/// Like [`UncountCopies`], while six hosts have room. The members of a stripe must then be on six hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UncountSpreadCopies(pub UncountCopies);
+
+/// What a copy may be deleted for.
+#[derive(Clone, Copy, Debug)]
+pub struct OtherCopies<'a> {
+    /// Only the copies on these nodes count.
+    pub alive: &'a BTreeSet<NodeId>,
+    /// True if each member of a stripe needs a host of its own.
+    pub is_one_per_host: bool,
+}
+
+impl OtherCopies<'_> {
+    /// The copies on these nodes, in a cluster that has fewer than six hosts with room.
+    #[must_use]
+    pub fn on(alive: &BTreeSet<NodeId>) -> OtherCopies<'_> {
+        OtherCopies { alive, is_one_per_host: false }
+    }
+}
+
+/// Returns true if a chunk does not need its copy on `node`. Only copies count that were read back since the start of their nodes.
+///
+/// - Without parity, and while it leaves, the chunk needs `replication` other copies in enough failure domains. A parity chunk needs
+///   that many of each data chunk of its stripe.
+/// - While the parity is built, nothing is surplus.
+/// - When it is coded, each member of its stripe needs a disk of its own, within the [`SpreadLimit`](crate::erasure::SpreadLimit).
 pub fn is_surplus(
     view: &dyn StateReader,
     generations: &mut StoreGenerations,
-    (group, slot, replication): (&GroupRecord, u32, u8),
+    (chunk, group, replication): (ChunkId, &GroupRecord, u8),
     node: NodeId,
-    alive: &BTreeSet<NodeId>,
+    OtherCopies { alive, is_one_per_host }: OtherCopies<'_>,
 ) -> Result<bool, StateError> {
+    let (place, slot) = ((chunk.blob.number, chunk.index), chunk.index.slot());
+    match group.coding.map(|coding| (coding.stage, coding.shape)) {
+        Some((CodingStage::Building, _)) => return Ok(false),
+        Some((CodingStage::Coded, shape)) => {
+            let stripe = RecordedStripe::read(view, generations, place, (group, shape))?;
+            let stays = |member, holder, is_verified| {
+                is_verified && alive.contains(&holder) && (member, holder) != (chunk.index, node)
+            };
+            let limit = generations.spread_limit(view)?;
+            return Ok(if is_one_per_host { limit.one_per_host() } else { limit }.is_met(&stripe.holders(stays)));
+        }
+        Some((CodingStage::Leaving, shape)) if chunk.index.group().is_parity() => {
+            return Ok(RecordedStripe::read(view, generations, place, (group, shape))?.has_copies(replication, alive));
+        }
+        Some((CodingStage::Leaving, _)) | None => {}
+    }
     let mut others = Vec::new();
     for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
         if generations
@@ -62,7 +107,19 @@ pub fn is_surplus(
 
 /// Removes surplus copies on a storage node from the records, so that the node can delete them.
 pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<DroppedCopies, MetadataError> {
-    let UncountCopies { node, incarnation, records, alive } = command;
+    drop_copies(tx, command, false)
+}
+
+/// Like [`uncount`], with one member of a stripe on each host.
+pub fn uncount_spread(tx: &mut Transaction<'_>, command: &UncountSpreadCopies) -> Result<DroppedCopies, MetadataError> {
+    drop_copies(tx, &command.0, true)
+}
+
+fn drop_copies(
+    tx: &mut Transaction<'_>,
+    UncountCopies { node, incarnation, records, alive }: &UncountCopies,
+    is_one_per_host: bool,
+) -> Result<DroppedCopies, MetadataError> {
     if records.len() > DROPPED_COPIES_MAX {
         return Err(Refusal::Malformed.into());
     }
@@ -70,7 +127,7 @@ pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<Drop
     let mut generations = StoreGenerations::default();
     let mut dropped = Vec::new();
     for (place, record) in (0..).zip(records) {
-        if drop_copy(tx, &mut generations, record, *node, alive)? {
+        if drop_copy(tx, &mut generations, record, *node, OtherCopies { alive, is_one_per_host })? {
             dropped.push(place);
         }
     }
@@ -87,7 +144,7 @@ fn drop_copy(
     generations: &mut StoreGenerations,
     record: &InventoryRecord,
     node: NodeId,
-    alive: &BTreeSet<NodeId>,
+    others: OtherCopies<'_>,
 ) -> Result<bool, MetadataError> {
     let (blob, index, slot) = (record.chunk.blob, record.chunk.index.group(), record.chunk.index.slot());
     let stored = tx.get(BLOBS, blob.number)?;
@@ -98,7 +155,7 @@ fn drop_copy(
     if group.placement_of(slot).is_none_or(|placement| placement.epoch != record.epoch) {
         return Ok(false);
     }
-    if !is_surplus(&tx.state, generations, (&group, slot, stored.copies()), node, alive)? {
+    if !is_surplus(&tx.state, generations, (record.chunk, &group, stored.copies()), node, others)? {
         return Ok(false);
     }
     group.drop_copy(slot, node);

@@ -13,7 +13,7 @@ use crate::meta::record::{
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
-use crate::meta::record::{ExpiredLocks, ExpiredSession, PastKey, PastNumbers, PastRow, RootRecord};
+use crate::meta::record::{ExpiredLocks, ExpiredSession, OldClients, PastKey, PastNumbers, PastRow, RootRecord};
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
     BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
@@ -250,6 +250,8 @@ tables! {
     0x44 EXPIRED_SESSIONS: Table<SessionId, ExpiredSession> => ExpiredSession;
     /// Their locks, on the files that no other session has locked since.
     0x45 EXPIRED_LOCKS: Table<(InodeId, SessionId), ExpiredLocks> => ExpiredLocks;
+    /// The clients that hold erasure coding back.
+    0x35 OLD_CLIENTS: Table<(), OldClients> => OldClients;
     /// The directories with snapshots.
     0x90 ROOTS: Table<InodeId, RootRecord> => Root;
     /// The snapshots, by their numbers.

@@ -37,6 +37,8 @@ struct Tables {
     abandoned: BTreeMap<BlobNumber, FreedBlob>,
     freed: BTreeMap<BlobNumber, FreedBlob>,
     groups: Vec<(BlobNumber, GroupIndex)>,
+    /// The groups whose records say that they have parity.
+    coded: BTreeSet<(BlobNumber, GroupIndex)>,
     chunks: u64,
     indexed: BTreeSet<(BlobNumber, GroupIndex)>,
     requests: BTreeMap<RequestId, ClusterTime>,
@@ -101,6 +103,7 @@ impl Tables {
                 StateRecord::Freed(_, freed) => assert_eq!(all.freed.insert(freed.blob.number, freed), None),
                 StateRecord::Group(group, record) => {
                     all.groups.push(group);
+                    all.coded.extend(record.coding.map(|_| group));
                     all.chunks += u64::from(record.known().count());
                 }
                 StateRecord::PlacedOn((.., group), ()) | StateRecord::RepairNeed((_, group), ()) => {
@@ -247,7 +250,10 @@ impl Tables {
                 BlobState::Freed { .. } => (Some(2), self.freed[number].groups),
             };
             stage.into_iter().for_each(|stage| stages[stage] += 1);
-            groups.extend((0..count).map(|index| (*number, GroupIndex(index))));
+            let data = (0..count).map(|index| (*number, GroupIndex(index)));
+            let parity =
+                data.clone().filter(|group| self.coded.contains(group)).map(|(_, index)| (*number, index.parity()));
+            groups.extend(data.chain(parity));
         }
         assert_eq!(stages, [self.uploads.len(), self.abandoned.len(), self.freed.len()]);
         assert_eq!(groups, self.groups);

@@ -6,15 +6,19 @@ use crate::location::Location;
 use crate::wire::membership::InventoryRecord;
 
 fn join(machine: &mut Machine, node: u64, host: &str) {
+    join_at(machine, node, Location { host: host.to_owned(), ..Location::default() });
+}
+
+pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
     let (boot, store) = (BootId(machine.log.len() as u128), StoreId(node.into()));
-    let (address, location) = (([10, 0, 0, 1], 7000).into(), Location { host: host.to_owned(), ..Location::default() });
+    let address = ([10, 0, 0, 1], 7000).into();
     machine
         .apply(RegisterNode { node: NodeId(node), boot, store, address, location, build: Default::default() })
         .unwrap();
 }
 
 /// Returns a cluster whose storage nodes 1, 2 and so on are on these hosts.
-fn on_hosts(hosts: &[&str]) -> Machine {
+pub fn on_hosts(hosts: &[&str]) -> Machine {
     let mut machine = Machine::with_nodes(0);
     (1..).zip(hosts).for_each(|(node, host)| join(&mut machine, node, host));
     machine

@@ -133,7 +133,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
 }
 
 /// Returns the nodes as a leader sees them. Those in `dead` are dead.
-fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
+pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
             is_awaited: Default::default(),

@@ -6,7 +6,7 @@ use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, Inv
 /// Checks a chunk on the disk of node 2.
 fn check(machine: &Machine, record: InventoryRecord) -> CheckedInventory {
     let request = CheckInventory { after: None, records: vec![record], is_last: false };
-    check_inventory(&machine.state, NodeId(2), &BTreeSet::new(), &request).unwrap()
+    check_inventory(&machine.state, NodeId(2), OtherCopies::on(&BTreeSet::new()), &request).unwrap()
 }
 
 /// Returns `'-'` for each chunk that can be deleted, `'?'` if its id is unknown, and `'+'` otherwise. A chunk is given by

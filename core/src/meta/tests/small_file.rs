@@ -36,7 +36,7 @@ pub fn stored_as(text: &str, blob: SmallBlob) -> CheckedCommit {
 fn judged(machine: &Machine, blob: BlobNumber) -> CheckedInventory {
     let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch::FIRST }];
     let request = CheckInventory { after: None, records, is_last: true };
-    check_inventory(&machine.state, NodeId(3), &BTreeSet::from([NodeId(3)]), &request).unwrap()
+    check_inventory(&machine.state, NodeId(3), OtherCopies::on(&BTreeSet::from([NodeId(3)])), &request).unwrap()
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn stored(blob: BlobNumber, index: u32) -> InventoryRecord {
 fn inventory(machine: &Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> CheckedInventory {
     let alive = ids(alive).into_iter().collect();
     let request = CheckInventory { after: None, records, is_last: true };
-    check_inventory(&machine.state, NodeId(node), &alive, &request).unwrap()
+    check_inventory(&machine.state, NodeId(node), OtherCopies::on(&alive), &request).unwrap()
 }
 
 fn drop_copies(machine: &mut Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> DroppedCopies {
@@ -143,7 +143,8 @@ fn copies_that_are_not_on_the_disk_are_found() {
     let missing = |node: u64, after: Option<usize>, listed: &[usize], is_last: bool| -> Vec<usize> {
         let records = listed.iter().map(|place| all[*place]).collect();
         let request = CheckInventory { after: after.map(|place| all[place]), records, is_last };
-        let checked = check_inventory(&machine.state, NodeId(node), &BTreeSet::new(), &request).unwrap();
+        let checked =
+            check_inventory(&machine.state, NodeId(node), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
         checked.missing.iter().map(|record| all.binary_search(record).unwrap()).collect()
     };
     assert_eq!(missing(1, None, &[0, 1, 2, 3, 4, 5, 6, 7, 8], true), [0; 0]);
@@ -155,7 +156,7 @@ fn copies_that_are_not_on_the_disk_are_found() {
     assert_eq!(missing(3, None, &[], true), [0; 0], "no copy is recorded there");
     machine.register(1, 60, 777).unwrap();
     let request = CheckInventory { after: None, records: vec![], is_last: true };
-    let checked = check_inventory(&machine.state, NodeId(1), &BTreeSet::new(), &request).unwrap();
+    let checked = check_inventory(&machine.state, NodeId(1), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
     assert_eq!(checked.missing, [], "copies in another data directory do not count anyway");
 }
 

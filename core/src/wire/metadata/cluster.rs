@@ -391,6 +391,8 @@ pub struct ClusterSummary {
     pub snapshot_bytes: Added<2, u64>,
     /// The directories with a role in a mirror, the worst first. At most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
     pub mirrors: Added<2, Vec<super::MirrorStatus>>,
+    /// The bytes of the groups with parity. Absent if erasure coding is off, and no group has parity.
+    pub coding: Added<2, Option<crate::erasure::CodingTotals>>,
 }
 
 impl ClusterSummary {

@@ -2,6 +2,8 @@
 
 use super::{FileTarget, ListEntry, Rights};
 use crate::checksum::Digest;
+use crate::erasure::{CodingStage, GroupShape, Holder, margin};
+use crate::id::ChunkIndex;
 use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, InodeId, NodeId, Revision};
 use crate::mask::ChunkMask;
 use crate::range::FileSpan;
@@ -105,6 +107,69 @@ pub struct GroupLocations {
     pub chunks: Vec<ChunkLocation>,
     /// The storage nodes that have copies of these chunks.
     pub holders: Vec<GroupHolder>,
+    /// The parity of these chunks, if they have any.
+    pub parity: crate::format::Added<2, Option<ParityLocations>>,
+}
+
+/// The storage nodes that have the parity chunks of one group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParityLocations {
+    /// How far the coding of the group has come. Readers use the parity in each stage.
+    pub stage: CodingStage,
+    /// The sizes of the members.
+    pub shape: GroupShape,
+    /// The epoch of the parity chunks.
+    pub epoch: Epoch,
+    /// The parity chunks, in their order.
+    pub chunks: Vec<ChunkLocation>,
+    /// The storage nodes that have copies of them.
+    pub holders: Vec<GroupHolder>,
+}
+
+impl GroupLocations {
+    /// Returns the parity as a group of its own.
+    #[must_use]
+    pub fn parity_group(&self) -> Option<GroupLocations> {
+        let ParityLocations { epoch, chunks, holders, .. } = self.parity.0.clone()?;
+        Some(GroupLocations {
+            blob: self.blob,
+            group: self.group.parity(),
+            epoch,
+            chunks,
+            holders,
+            parity: None.into(),
+        })
+    }
+
+    /// Returns the copies of the data chunks, and then those of the parity chunks.
+    pub fn all_holders(&self) -> impl Iterator<Item = &GroupHolder> {
+        self.holders.iter().chain(self.parity.iter().flat_map(|parity| &parity.holders))
+    }
+
+    /// Returns the copies in the group that has this data or parity chunk.
+    #[must_use]
+    pub fn holders_beside(&self, chunk: ChunkIndex) -> &[GroupHolder] {
+        self.parity.as_ref().filter(|_| chunk.group().is_parity()).map_or(&self.holders, |parity| &parity.holders)
+    }
+
+    /// Returns how many copies of a data chunk would survive as many lost disks as it does. Only the copies count for which `counts`
+    /// is true, given their chunk and their node. Zero means that it cannot be read.
+    pub fn worth_in_copies(&self, chunk: ChunkIndex, counts: impl Fn(ChunkIndex, NodeId) -> bool) -> u32 {
+        let holders = |chunk: ChunkIndex| {
+            let held = self
+                .holders_beside(chunk)
+                .iter()
+                .filter(|it| it.worth_trying().has(chunk.slot()) && counts(chunk, it.node));
+            Vec::from_iter(held.map(|it| Holder { node: it.node, domains: Default::default() }))
+        };
+        let margin = match self.parity.as_ref().map(|parity| parity.shape.stripe_of(chunk)) {
+            Some((stripe, member)) => {
+                margin(&Vec::from_iter(stripe.members().map(|it| holders(stripe.chunk(it)))), member)
+            }
+            None => margin(&[holders(chunk)], 0),
+        };
+        margin.map_or(0, |margin| margin.disks + 1)
+    }
 }
 
 /// What a client needs to read a chunk and to check its data. The storage nodes are listed for the whole group.

@@ -88,8 +88,10 @@ impl DocumentEdit {
         match self.method {
             EditMethod::Overwrite(offset) => client.overwrite(file, offset, &self.uploaded[..]).await,
             EditMethod::Commit(commit) => {
-                let request =
-                    StageRequest { chunk_size: file.chunk_size, ..StageRequest::new(UploadTarget::Inode(file.inode)) };
+                let request = StageRequest {
+                    chunk_size: Some(file.chunk_size),
+                    ..StageRequest::new(UploadTarget::Inode(file.inode))
+                };
                 let staged = client.stage(Bytes::from(self.uploaded), request).await?;
                 PlannedCommit { commit: *commit, staged }.send(client).await
             }

@@ -131,7 +131,12 @@ pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
 fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<(BTreeSet<ChunkIndex>, u32), String> {
     let (mut chunks, mut next) = (BTreeSet::new(), 0);
     for ((_, index), group) in tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))) {
-        if index.0 != next {
+        let other = tables.groups.get(&(blob, if index.is_parity() { index.data() } else { index.parity() }));
+        if group.coding.is_some() != other.is_some_and(|other| other.coding == group.coding) {
+            return Err(format!("group {index} of blob {blob} and its parity or data differ in their coding"));
+        } else if index.is_parity() && group.coding.is_some() {
+            continue;
+        } else if index.0 != next {
             return Err(format!("blob {blob} has a group {index}, but no group {next}"));
         }
         next += 1;

@@ -22,7 +22,8 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
         _ if !row.roles.contains(&Role::Gateway) => refusal == Some(&Refusal::NotPermitted),
         // The tokens are those of the user with the name of the gateway.
         (_, _, Requirement::Token) => refusal == Some(&Refusal::TokenInvalid),
-        (_, "who_leads" | "show_time", _) => answer.is_ok(),
+        // A gateway needs the settings to choose the size of chunks.
+        (_, "who_leads" | "show_time" | "show_settings", _) => answer.is_ok(),
         ("revoked" | "outdated", ..) => refusal == Some(&BucketRefusal::NoSuchAccessKey.into()),
         ("none" | "anonymous", "create_bucket", _) => refusal.is_some(),
         ("none" | "anonymous", "list_buckets", _) => is_denied || answer.as_deref() == Ok("[]"),

@@ -10,6 +10,7 @@ fn pending(index: u32, node: u64, now: Instant) -> QueuedCopy {
     QueuedCopy {
         chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index: ChunkIndex(index) },
         epoch: Epoch::FIRST,
+        work: CopyWork::Stored,
         checksum: Digest([0; 32]),
         target: Some(NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 1000).into() }),
         permit: None,

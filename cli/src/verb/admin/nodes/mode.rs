@@ -8,6 +8,7 @@ use crate::view::output::{NOTES, note};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
+use dfs_client::report::survived_hosts;
 use dfs_client::{Client, NodeChoice, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -184,6 +185,9 @@ impl MaintenanceArgs {
             for node in names_of(&nodes) {
                 note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             }
+            if !nodes.is_empty() {
+                note_margin(client).await?;
+            }
             for member in members.into_iter().map(NodeName::metadata) {
                 note(format_args!("{member} may be away; stop no other metadata node until this maintenance ends"));
             }
@@ -287,6 +291,15 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
     for node in nodes {
         client.admin().set_node_mode(node.id, NodeMode::Active).await?;
         note(format_args!("{node} is active"));
+    }
+    Ok(())
+}
+
+/// Warns if a host has two members of a stripe, so that coded files can lose nothing more without it.
+async fn note_margin(client: &Client) -> Result<(), Failure> {
+    let has_coded = client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
+    if has_coded && survived_hosts(&client.admin().nodes().await?.storage) < 2 {
+        note("warning: with fewer than six hosts, erasure-coded files have no margin left while a whole host is away");
     }
     Ok(())
 }

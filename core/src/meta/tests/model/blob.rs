@@ -381,6 +381,7 @@ impl Upload {
         let holder = |(node, (held, bad, verified))| GroupHolder { node, held, bad, verified };
         let (epoch, _) = self.groups[group.0 as usize].current();
         GroupLocations {
+            parity: None.into(),
             blob: BlobId { number: blob, random: RANDOM },
             group,
             epoch,

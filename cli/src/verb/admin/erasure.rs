@@ -1,0 +1,202 @@
+//! `erasure`: turns erasure coding on and off, and shows what it saves.
+
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, print, show};
+use crate::view::table::labelled;
+use clap::{Args, Subcommand};
+use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::{ErasureReport, coding_shortage};
+use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::StorageNodeInfo;
+use dfs_transport::world::World;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli erasure on --dry-run       what it would save, and what the cluster would survive
+  dfs-cli erasure on
+  dfs-cli erasure status
+  dfs-cli erasure off                back to copies
+
+Large files then take 1.5 times their size instead of 3 times. It needs 6 disks on 3 hosts. See docs/ERASURE.md.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ErasureArgs {
+    #[command(subcommand)]
+    verb: ErasureVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum ErasureVerb {
+    /// Replace the further copies of large files by parity, in the background
+    #[command(after_help = EXAMPLES)]
+    On(OnArgs),
+    /// Show what is coded, what waits, and what is not worth it
+    #[command(after_help = EXAMPLES)]
+    Status(StatusArgs),
+    /// Give all files their copies back
+    #[command(after_help = EXAMPLES)]
+    Off(ClusterArgs),
+}
+
+#[derive(Args, Debug)]
+struct OnArgs {
+    /// Only show what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one of its disks is away
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct StatusArgs {
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// What the commands need to know.
+struct Findings {
+    report: ErasureReport,
+    nodes: Vec<StorageNodeInfo>,
+    /// The age from which data is coded.
+    age: Duration,
+}
+
+impl ErasureArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (ErasureVerb::On(OnArgs { cluster, .. })
+        | ErasureVerb::Status(StatusArgs { cluster, .. })
+        | ErasureVerb::Off(cluster)) = &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |world, client| {
+                let found = Findings::of(client).await?;
+                match &self.verb {
+                    ErasureVerb::On(arguments) => arguments.turn_on(world, client, &found).await,
+                    ErasureVerb::Status(arguments) => show(arguments.json, || found.report.clone(), || found.text()),
+                    ErasureVerb::Off(_) => turn_off(client, &found).await,
+                }
+            },
+        )
+    }
+}
+
+impl Findings {
+    async fn of(client: &Client) -> Result<Findings, Failure> {
+        let (settings, nodes) = (client.admin().settings().await?, client.admin().nodes().await?.storage);
+        let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes);
+        Ok(Findings { report, nodes, age: Duration::from_millis(settings.erasure_after_ms) })
+    }
+
+    fn text(&self) -> String {
+        let report = &self.report;
+        let some =
+            |bytes: u64, text: &str| if bytes > 0 { format!("{}{text}", ByteCount(bytes)) } else { String::new() };
+        let waits = match &report.held_back {
+            _ if !report.on => "; `dfs-cli erasure on` would code it".to_owned(),
+            Some(why) => format!("; {why}"),
+            None => format!("; this takes {}", self.duration()),
+        };
+        let uncoded =
+            Vec::from_iter(report.not_worth_it.iter().map(|it| format!("{}: {}", ByteCount(it.bytes), it.reason)));
+        let lines = [
+            (
+                "erasure",
+                if report.on { format!("on; coded data survives {}", report.survival()) } else { "off".to_owned() },
+            ),
+            (
+                "coded",
+                format!(
+                    "{}, which saves {} of disk space",
+                    ByteCount(report.coded_bytes),
+                    ByteCount(report.saved_bytes)
+                ),
+            ),
+            ("building", some(report.building_bytes, "; its copies go when a backup of the metadata has its parity")),
+            ("leaving", some(report.leaving_bytes, "; it is getting its copies back")),
+            ("waiting", some(report.waiting_bytes, &waits)),
+            ("not worth it", uncoded.join("\n")),
+            (
+                "disagreed",
+                match report.disagreements {
+                    0 => String::new(),
+                    times => format!("{times} times a node computed other bytes; the log of the leader names it"),
+                },
+            ),
+        ];
+        labelled(lines.into_iter().filter(|(_, text)| !text.is_empty()))
+    }
+
+    fn duration(&self) -> String {
+        self.report.duration(self.age)
+    }
+}
+
+impl OnArgs {
+    async fn turn_on(&self, world: &World, client: &Client, found: &Findings) -> Result<(), Failure> {
+        let report = &found.report;
+        if let Some(shortage) = coding_shortage(&found.nodes) {
+            return Err(Failure::new(FailureKind::Refused, shortage)
+                .hint("add disks or hosts; `dfs-cli nodes` shows the present ones"));
+        }
+        let data = ByteCount(report.waiting_bytes + report.building_bytes);
+        print(labelled([
+            ("saves", format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes))),
+            ("survives", report.survival()),
+            ("takes", found.duration()),
+        ]))?;
+        if !report.old_clients.is_empty() && !self.force {
+            let message = format!("clients of 0.1.0 were seen in the last week: {}", report.old_clients.join(", "));
+            return Err(Failure::new(FailureKind::Refused, message)
+                .hint("they cannot read a coded file while one of its disks is away; upgrade them, and use --force"));
+        } else if self.dry_run {
+            return Ok(());
+        }
+        check_can_confirm(self.yes)?;
+        if !self.yes && !confirmed(world, "Replace further copies by parity? [y/N] ".to_owned()).await? {
+            return Err(Failure::new(FailureKind::Other, "nothing was changed"));
+        }
+        change(client, true, self.force).await?;
+        note("erasure coding is on; `dfs-cli erasure status` shows its progress");
+        Ok(())
+    }
+}
+
+async fn turn_off(client: &Client, Findings { report, .. }: &Findings) -> Result<(), Failure> {
+    let status = client.admin().status().await?;
+    let room = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
+    if report.saved_bytes > room {
+        let message = format!(
+            "the copies need {} more disk space, and {} can be used",
+            ByteCount(report.saved_bytes),
+            ByteCount(room)
+        );
+        return Err(Failure::new(FailureKind::Refused, message).hint("add disks, or delete files"));
+    }
+    change(client, false, false).await?;
+    note(format_args!(
+        "erasure coding is off; {} get their copies back in the background",
+        ByteCount(report.coded_bytes)
+    ));
+    Ok(())
+}
+
+async fn change(client: &Client, is_on: bool, is_forced: bool) -> Result<(), Failure> {
+    let changes = [(SettingKey::Erasure, is_on), (SettingKey::ErasureDespiteOldClients, is_forced)];
+    let changes = changes.map(|(key, value)| SettingChange { key, value: value.into() });
+    Ok(client.admin().change_settings(changes.into()).await.map(drop)?)
+}

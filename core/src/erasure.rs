@@ -1,0 +1,353 @@
+//! Erasure coding: two parity chunks protect four chunks of a blob. See ADR 0065.
+//!
+//! Four consecutive chunks and their two parity chunks are the *members* of a *stripe*. Any four members give the others. Members past
+//! the end of the blob are zeros, and need no disk. The parity of a group of chunks is another group of the same blob.
+//!
+//! This file has the layout. [`rebuild`] and [`decode`] compute members, and [`margin`] and [`SpreadLimit`] judge where they are.
+
+mod code;
+mod spread;
+
+#[cfg(test)]
+mod tests;
+
+pub use code::{decode, rebuild};
+pub use spread::{Holder, Margin, SpreadLimit, SpreadShortage, can_replace_stripe, margin};
+
+use crate::checksum::{Digest, block_count};
+use crate::id::{ChunkIndex, Epoch, GroupIndex, NodeId};
+use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
+use crate::mask::ChunkMask;
+use crate::time::ClusterTime;
+use crate::unit::ChunkSize;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::Range;
+
+/// The number of data chunks in a stripe.
+pub const DATA_MEMBERS: usize = 4;
+/// The number of parity chunks in a stripe.
+pub const PARITY_MEMBERS: usize = 2;
+/// The number of both. The data chunks come first.
+pub const MEMBERS: usize = DATA_MEMBERS + PARITY_MEMBERS;
+/// A whole stripe survives the loss of as many disks as this many copies do.
+pub const LIKE_COPIES: u8 = PARITY_MEMBERS as u8 + 1;
+
+/// Blobs up to this size keep their copies, in bytes.
+pub const UNCODED_BYTES_MAX: u64 = 1 << 20;
+/// Blobs with larger chunks keep their copies, because a storage node has a stripe in memory. In bytes.
+const CODED_CHUNK_BYTES_MAX: u32 = 16 << 20;
+/// The chunk size of a stream whose length is not known, while it is short. In bytes.
+const STREAM_CHUNK_BYTES: u64 = 1 << 20;
+/// The parity of the first group. No upload can have this group, or a later one.
+const FIRST_PARITY_GROUP: u32 = 1 << 27;
+const DIGEST_BYTES: u32 = size_of::<Digest>() as u32;
+
+/// How far a group with parity has come. A group without parity only has copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CodingStage {
+    /// The parity is being made. The data chunks still have all their copies.
+    Building,
+    /// Each member needs one copy, on a disk of its own.
+    Coded,
+    /// The data chunks get their copies back. Then the parity is deleted.
+    Leaving,
+}
+
+/// What the records of a group and of its parity both say about their coding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coding {
+    /// How far it has come.
+    pub stage: CodingStage,
+    /// The sizes of the members.
+    pub shape: GroupShape,
+    /// The epoch of the parity chunks; see [`parity_epoch`].
+    pub epoch: Epoch,
+    /// The storage node that has computed their checksums.
+    pub encoder: NodeId,
+    /// The parity chunks for which a node on another host has got the same checksum.
+    pub agreed: ChunkMask,
+}
+
+/// What decides the stripes of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupShape {
+    /// The numbers of data and of parity chunks in a stripe. Only 4 and 2 exist.
+    code: (u8, u8),
+    chunk_size: ChunkSize,
+    /// The length of all data chunks, in bytes.
+    bytes: u32,
+}
+
+/// The positions and lengths of the members of one stripe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stripe {
+    first: ChunkIndex,
+    /// The lengths of the data chunks in bytes. The first is the longest.
+    lengths: [u32; DATA_MEMBERS],
+}
+
+/// Why a blob keeps its copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Unsuitable {
+    /// It has at most [`UNCODED_BYTES_MAX`].
+    Small,
+    /// It asks for one copy, or for more than three.
+    Copies,
+    /// Its chunks have more than 16 MiB.
+    LargeChunks,
+    /// Coding would save less than a fifth.
+    LittleSaving,
+}
+
+/// The bytes of the groups with parity.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CodingTotals {
+    /// The data in [`CodingStage::Building`].
+    pub building_bytes: u64,
+    /// The data in [`CodingStage::Coded`].
+    pub coded_bytes: u64,
+    /// The parity of that data.
+    pub parity_bytes: u64,
+    /// The data in [`CodingStage::Leaving`].
+    pub leaving_bytes: u64,
+    /// How often two hosts have computed different parity.
+    pub disagreements: u64,
+}
+
+impl GroupIndex {
+    /// Returns true if the group has parity chunks.
+    #[must_use]
+    pub fn is_parity(self) -> bool {
+        self.0 >= FIRST_PARITY_GROUP
+    }
+
+    /// Returns the group of data chunks that this one is, or protects.
+    #[must_use]
+    pub fn data(self) -> GroupIndex {
+        GroupIndex(self.0 % FIRST_PARITY_GROUP)
+    }
+
+    /// Returns the group with the parity of [`GroupIndex::data`].
+    #[must_use]
+    pub fn parity(self) -> GroupIndex {
+        GroupIndex(self.data().0 + FIRST_PARITY_GROUP)
+    }
+}
+
+/// Returns the epoch of parity that is recorded at this time: its seconds. So an epoch does not come back after its parity is
+/// deleted, and it shows whether a parity chunk is older than a recovery or a backup.
+#[must_use]
+pub fn parity_epoch(time: ClusterTime) -> Epoch {
+    Epoch(u32::try_from(time.0 / 1000).unwrap_or(u32::MAX))
+}
+
+/// Returns the bytes that a blob takes on disks when it is coded.
+///
+/// # Errors
+/// Says why it keeps its `copies` instead.
+pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64, Unsuitable> {
+    if bytes <= UNCODED_BYTES_MAX {
+        return Err(Unsuitable::Small);
+    } else if !(2..=LIKE_COPIES).contains(&copies) {
+        return Err(Unsuitable::Copies);
+    } else if chunk_size.bytes() > CODED_CHUNK_BYTES_MAX {
+        return Err(Unsuitable::LargeChunks);
+    }
+    let chunk = u64::from(chunk_size.bytes());
+    let stripe = DATA_MEMBERS as u64 * chunk;
+    let widths = bytes / stripe * chunk + (bytes % stripe).min(chunk);
+    let coded = bytes.saturating_add(PARITY_MEMBERS as u64 * widths);
+    let saves_a_fifth = u128::from(coded) * 5 <= u128::from(bytes) * u128::from(copies) * 4;
+    if saves_a_fifth { Ok(coded) } else { Err(Unsuitable::LittleSaving) }
+}
+
+/// Returns the chunk size with which a blob of this size is whole stripes, as nearly as blocks allow. It is at most the default. Without
+/// a size, it is that for a short stream.
+#[must_use]
+pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
+    let chunk = match bytes {
+        None => STREAM_CHUNK_BYTES,
+        Some(..=UNCODED_BYTES_MAX) => return ChunkSize::default(),
+        Some(bytes) => {
+            let stripes = bytes.div_ceil(DATA_MEMBERS as u64 * u64::from(CHUNK_BYTES_DEFAULT));
+            bytes.div_ceil(DATA_MEMBERS as u64 * stripes).next_multiple_of(BLOCK_BYTES.into())
+        }
+    };
+    ChunkSize::try_from(chunk).unwrap_or_default()
+}
+
+impl Coding {
+    /// Returns the number of copies that each chunk of the group `index` should have, if its blob asks for `copies`.
+    #[must_use]
+    pub fn copies(&self, index: GroupIndex, copies: u8) -> u8 {
+        match (self.stage, index.is_parity()) {
+            (CodingStage::Coded, _) | (CodingStage::Building, true) => 1,
+            (CodingStage::Leaving, true) => 0,
+            (CodingStage::Building | CodingStage::Leaving, false) => copies,
+        }
+    }
+
+    /// Returns true if two hosts agree on all parity chunks.
+    #[must_use]
+    pub fn is_agreed(&self) -> bool {
+        self.agreed.count() == self.shape.parity_chunks()
+    }
+}
+
+impl GroupShape {
+    const CODE: (u8, u8) = (DATA_MEMBERS as u8, PARITY_MEMBERS as u8);
+
+    /// Returns the shape of a group of a blob with `bytes`.
+    #[must_use]
+    pub fn of(bytes: u64, chunk_size: ChunkSize, group: GroupIndex) -> GroupShape {
+        let whole = chunk_size.bytes() * CHUNKS_PER_GROUP;
+        let rest = bytes.saturating_sub(u64::from(group.data().0) * u64::from(whole));
+        GroupShape { code: GroupShape::CODE, chunk_size, bytes: rest.min(whole.into()) as u32 }
+    }
+
+    /// Returns true if this build knows the code, and a group can have this shape.
+    #[must_use]
+    pub fn is_sound(self) -> bool {
+        self.code == GroupShape::CODE && (1..=self.chunk_size.bytes() * CHUNKS_PER_GROUP).contains(&self.bytes)
+    }
+
+    /// Returns the length of the data chunks in bytes.
+    #[must_use]
+    pub fn bytes(self) -> u64 {
+        self.bytes.into()
+    }
+
+    /// Returns the number of data chunks.
+    #[must_use]
+    pub fn data_chunks(self) -> u32 {
+        self.bytes.div_ceil(self.chunk_size.bytes()).min(CHUNKS_PER_GROUP)
+    }
+
+    /// Returns the number of parity chunks.
+    #[must_use]
+    pub fn parity_chunks(self) -> u32 {
+        self.data_chunks().div_ceil(DATA_MEMBERS as u32) * PARITY_MEMBERS as u32
+    }
+
+    /// Returns the length of the parity chunks in bytes.
+    #[must_use]
+    pub fn parity_bytes(self) -> u64 {
+        self.stripes(GroupIndex(0)).map(|stripe| PARITY_MEMBERS as u64 * u64::from(stripe.length(DATA_MEMBERS))).sum()
+    }
+
+    /// Returns the stripes of the group.
+    pub fn stripes(self, group: GroupIndex) -> impl Iterator<Item = Stripe> {
+        (0..self.data_chunks()).step_by(DATA_MEMBERS).map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
+    }
+
+    /// Returns the stripe of a data or parity chunk of the group, and its number as a member.
+    #[must_use]
+    pub fn stripe_of(self, chunk: ChunkIndex) -> (Stripe, usize) {
+        let slot = chunk.slot() as usize;
+        let (number, member) = match chunk.group().is_parity() {
+            true => (slot / PARITY_MEMBERS, DATA_MEMBERS + slot % PARITY_MEMBERS),
+            false => (slot / DATA_MEMBERS, slot % DATA_MEMBERS),
+        };
+        let first = number * DATA_MEMBERS;
+        let lengths = std::array::from_fn(|at| self.chunk_size.chunk_length(self.bytes(), (first + at) as u64));
+        (Stripe { first: chunk.group().data().chunk(first as u32), lengths }, member)
+    }
+
+    /// Returns the length of a data or parity chunk of the group in bytes.
+    #[must_use]
+    pub fn chunk_length(self, chunk: ChunkIndex) -> u32 {
+        let (stripe, member) = self.stripe_of(chunk);
+        stripe.length(member)
+    }
+}
+
+impl Stripe {
+    /// Returns the numbers of the members that are not past the end of the blob.
+    pub fn members(self) -> impl Iterator<Item = usize> + Clone {
+        (0..MEMBERS).filter(move |member| self.coded_length(*member) > 0)
+    }
+
+    /// Returns the number of these members that give all others.
+    #[must_use]
+    pub fn members_needed(self) -> usize {
+        self.members().count().saturating_sub(PARITY_MEMBERS)
+    }
+
+    /// Returns the position of a member in its blob.
+    #[must_use]
+    pub fn chunk(self, member: usize) -> ChunkIndex {
+        let (group, slot) = (self.first.group(), self.first.slot() as usize);
+        match member.checked_sub(DATA_MEMBERS) {
+            None => group.chunk((slot + member) as u32),
+            Some(parity) => group.parity().chunk((slot / DATA_MEMBERS * PARITY_MEMBERS + parity) as u32),
+        }
+    }
+
+    /// Returns the length of a member in bytes. A parity chunk ends with the block digests of the data chunks.
+    #[must_use]
+    pub fn length(self, member: usize) -> u32 {
+        self.lengths.get(member).copied().unwrap_or_else(|| self.digests_of(DATA_MEMBERS).start)
+    }
+
+    /// Returns the length of a member without these digests.
+    #[must_use]
+    pub fn coded_length(self, member: usize) -> u32 {
+        self.lengths.get(member).copied().unwrap_or(self.lengths[0])
+    }
+
+    /// Returns where both parity chunks have the block digests of a data chunk.
+    #[must_use]
+    pub fn digests_of(self, member: usize) -> Range<u32> {
+        let bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;
+        let offset = self.lengths[0] + self.lengths.iter().take(member).map(bytes).sum::<u32>();
+        offset..offset + self.lengths.get(member).map_or(0, bytes)
+    }
+}
+
+impl CodingTotals {
+    /// Returns true if any group has parity.
+    #[must_use]
+    pub fn has_parity(&self) -> bool {
+        self.building_bytes + self.coded_bytes + self.leaving_bytes > 0
+    }
+
+    /// Replaces the part of one group in the totals.
+    pub fn replace(&mut self, old: Option<Coding>, new: Option<Coding>) {
+        for (coding, sign) in [(new, 1), (old, -1)] {
+            let Some(Coding { stage, shape, .. }) = coding else { continue };
+            let add = |total: &mut u64, bytes: u64| *total = total.saturating_add_signed(sign * bytes.cast_signed());
+            match stage {
+                CodingStage::Building => add(&mut self.building_bytes, shape.bytes()),
+                CodingStage::Leaving => add(&mut self.leaving_bytes, shape.bytes()),
+                CodingStage::Coded => {
+                    add(&mut self.coded_bytes, shape.bytes());
+                    add(&mut self.parity_bytes, shape.parity_bytes());
+                }
+            }
+        }
+    }
+}
+
+impl CodingStage {
+    /// Returns the name of the stage in lower case.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            CodingStage::Building => "building",
+            CodingStage::Coded => "coded",
+            CodingStage::Leaving => "leaving",
+        }
+    }
+}
+
+impl fmt::Display for Unsuitable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Unsuitable::Small => "written in pieces of at most 1 MiB",
+            Unsuitable::Copies => "asks for one copy, or for more than three",
+            Unsuitable::LargeChunks => "has chunks of more than 16 MiB",
+            Unsuitable::LittleSaving => "has too few chunks to save a fifth",
+        })
+    }
+}

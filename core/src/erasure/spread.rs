@@ -1,0 +1,208 @@
+//! Judges where the copies of a chunk are, and those of the other members of its stripe.
+
+use super::{MEMBERS, PARITY_MEMBERS};
+use crate::id::NodeId;
+use crate::location::{DomainKind, Domains};
+use crate::quorum::keeps_spread;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// A storage node with a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// Its id. A node has one disk.
+    pub node: NodeId,
+    /// Its failure domains.
+    pub domains: Domains,
+}
+
+/// How many disks, or else how many hosts, can still be lost without losing a chunk, whichever they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Margin {
+    /// The number of disks.
+    pub disks: u32,
+    /// The number of hosts.
+    pub hosts: u32,
+}
+
+/// Returns the margin of one chunk, or `None` if it cannot be read. `members` has the holders of each member of its stripe, or only those
+/// of the chunk if it has no parity. `chunk` is its place in that list.
+///
+/// A chunk is lost with its own copies and all copies of any two other members.
+#[must_use]
+pub fn margin(members: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
+    let others = || (0..members.len()).filter(move |other| *other != chunk);
+    let fewest = |id: fn(&Holder) -> u64| {
+        let count = |lost: &[usize]| BTreeSet::from_iter(lost.iter().flat_map(|it| &members[*it]).map(id)).len() as u32;
+        let pairs =
+            others().flat_map(|first| others().filter(move |it| *it > first).map(move |second| (first, second)));
+        pairs.map(|(first, second)| count(&[chunk, first, second])).min().unwrap_or_else(|| count(&[chunk]))
+    };
+    Some(Margin {
+        disks: fewest(|holder| holder.node.0).checked_sub(1)?,
+        hosts: fewest(|holder| DomainKind::Host.of(holder.domains)).checked_sub(1)?,
+    })
+}
+
+/// Returns true if the `holders` of a chunk make its parity unnecessary: it has its `copies`, in as many failure domains as a write needs.
+/// `stripe` has the holders of all members.
+#[must_use]
+pub fn can_replace_stripe(holders: &[Holder], copies: u8, stripe: &[Holder]) -> bool {
+    let domains = |holders: &[Holder]| Vec::from_iter(holders.iter().map(|holder| holder.domains));
+    holders.len() >= copies.into() && keeps_spread(copies, &domains(stripe), &domains(holders))
+}
+
+/// The most members of a stripe in one zone, in one rack and on one host. A disk has one at most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpreadLimit([u32; 3]);
+
+/// Why the disks of a cluster cannot have a whole stripe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpreadShortage {
+    /// There are only this many disks.
+    Disks(usize),
+    /// The `count` domains of this kind can have only so many `members`.
+    Domains {
+        /// Their kind.
+        kind: DomainKind,
+        /// Their number.
+        count: usize,
+        /// The number of members that they can have.
+        members: usize,
+    },
+}
+
+impl SpreadLimit {
+    /// Returns the limit for the stripes that exist. `staying` are the nodes that stay in the cluster, also dead ones.
+    ///
+    /// The first disk in a second zone or rack must not stop repair. So these count only if the nodes can have a stripe within their limit.
+    /// Otherwise there is a [`SpreadShortage`], and no further group is coded.
+    pub fn of(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
+        let (SpreadLimit([zone, rack, host]), any) = (SpreadLimit::for_new_stripes(staying.clone()), MEMBERS as u32);
+        let mut limits = [SpreadLimit([zone, rack, host]), SpreadLimit([any, rack, host])].into_iter();
+        limits.find(|limit| limit.members_on(staying.clone()) == MEMBERS).unwrap_or(SpreadLimit([any, any, host]))
+    }
+
+    /// Returns the limit with which a stripe survives the loss of a host, and that of a zone or rack if there are several.
+    fn for_new_stripes(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
+        let first = staying.clone().next();
+        SpreadLimit(DomainKind::ALL.map(|kind| {
+            let has_several = || staying.clone().any(|node| first.is_some_and(|first| kind.of(first) != kind.of(node)));
+            (if kind == DomainKind::Host || has_several() { PARITY_MEMBERS } else { MEMBERS }) as u32
+        }))
+    }
+
+    /// Returns the same limit, but with one member on each host.
+    #[must_use]
+    pub fn one_per_host(self) -> SpreadLimit {
+        SpreadLimit([self.0[0], self.0[1], 1])
+    }
+
+    /// Returns [`SpreadLimit::one_per_host`] if these nodes can have a stripe within that, and otherwise this limit.
+    #[must_use]
+    pub fn strictest_on(self, with_room: impl Iterator<Item = Domains>) -> SpreadLimit {
+        if self.one_per_host().members_on(with_room) == MEMBERS { self.one_per_host() } else { self }
+    }
+
+    /// Returns how many members of a stripe these nodes can have. Domains are nested, so the order of the nodes does not matter.
+    pub fn members_on(self, nodes: impl Iterator<Item = Domains>) -> usize {
+        let mut taken = Vec::with_capacity(MEMBERS);
+        for node in nodes {
+            if taken.len() == MEMBERS {
+                break;
+            } else if self.allows(node, &taken) {
+                taken.push(node);
+            }
+        }
+        taken.len()
+    }
+
+    /// Returns true if a further member can be on `node`. `taken` are the nodes of the others.
+    #[must_use]
+    pub fn allows(self, node: Domains, taken: &[Domains]) -> bool {
+        node.overlap(taken).0.into_iter().zip(self.0).all(|(others, most)| others < most)
+    }
+
+    /// Gives as many members as possible a disk of their own within the limit. `members` has the holders of each, the preferred ones first.
+    /// Returns the chosen holder of each.
+    #[must_use]
+    pub fn assign(self, members: &[Vec<Holder>]) -> Vec<Option<Holder>> {
+        let mut disks = Vec::from_iter(members.iter().flatten());
+        disks.sort_by_key(|holder| holder.node);
+        disks.dedup();
+        let most = self.members_on(disks.into_iter().map(|holder| holder.domains));
+        let mut search = Search { limit: self, members, most, chosen: Vec::new(), best: vec![None; members.len()] };
+        search.extend();
+        search.best
+    }
+
+    /// Returns true if all members can have a disk of their own within the limit.
+    #[must_use]
+    pub fn is_met(self, members: &[Vec<Holder>]) -> bool {
+        members.iter().all(|holders| !holders.is_empty()) && self.assign(members).iter().all(Option::is_some)
+    }
+}
+
+/// Tries the holders of one member after the other. Six members with a few copies each need at most some hundred steps.
+struct Search<'s> {
+    limit: SpreadLimit,
+    members: &'s [Vec<Holder>],
+    /// No assignment has more members.
+    most: usize,
+    chosen: Vec<Option<Holder>>,
+    best: Vec<Option<Holder>>,
+}
+
+impl Search<'_> {
+    fn extend(&mut self) {
+        let (members, taken) = (self.members, Vec::from_iter(self.chosen.iter().flatten().map(|it| it.domains)));
+        let rest = &members[self.chosen.len()..];
+        let possible = self.most.min(taken.len() + rest.iter().filter(|holders| !holders.is_empty()).count());
+        if possible <= self.best.iter().flatten().count() {
+            return;
+        }
+        let Some(holders) = rest.first() else { return self.best.clone_from(&self.chosen) };
+        for choice in holders.iter().copied().map(Some).chain([None]) {
+            let is_free = |new: Holder| self.chosen.iter().flatten().all(|other| other.node != new.node);
+            if choice.is_none_or(|new| is_free(new) && self.limit.allows(new.domains, &taken)) {
+                self.chosen.push(choice);
+                self.extend();
+                self.chosen.pop();
+            }
+        }
+    }
+}
+
+impl SpreadShortage {
+    /// Returns what these nodes lack for a stripe, if anything.
+    #[must_use]
+    pub fn of(nodes: &[Domains]) -> Option<SpreadShortage> {
+        let whole = SpreadLimit::for_new_stripes(nodes.iter().copied());
+        let of_kind = |kind: DomainKind| {
+            let limit = SpreadLimit(std::array::from_fn(|at| if at < kind as usize { u32::MAX } else { whole.0[at] }));
+            let members = limit.members_on(nodes.iter().copied());
+            (members < MEMBERS).then(|| SpreadShortage::Domains { kind, count: kind.count(nodes), members })
+        };
+        let few_disks = (nodes.len() < MEMBERS).then_some(SpreadShortage::Disks(nodes.len()));
+        few_disks.or_else(|| DomainKind::ALL.into_iter().rev().find_map(of_kind))
+    }
+}
+
+impl fmt::Display for SpreadShortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            SpreadShortage::Disks(disks) => {
+                write!(f, "a stripe needs {MEMBERS} disks on 3 hosts, and the cluster has {disks}")
+            }
+            SpreadShortage::Domains { kind, count, members } => {
+                let domains = crate::unit::count(count as u64, kind.word(), &format!("{}s", kind.word()));
+                write!(
+                    f,
+                    "a stripe needs {MEMBERS} disks, at most {PARITY_MEMBERS} in each {}, and {domains} can give only {members}",
+                    kind.word()
+                )
+            }
+        }
+    }
+}

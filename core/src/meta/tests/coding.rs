@@ -1,0 +1,499 @@
+//! Erasure coding: the planner, the converter and the balancer of a leader, on the state machine, with storage nodes that obey at once.
+
+use super::domains::{join_at, on_hosts};
+use super::group_index::{known_nodes, scan};
+use super::receipts::record;
+use super::*;
+use crate::erasure::{CodingStage, GroupShape, Margin};
+use crate::limit::OLD_CLIENT_KEPT_MS;
+use crate::location::Location;
+use crate::repair::{
+    Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes, OrderLeases, ScanRange,
+    assess, needs_six_hosts, plan,
+};
+use crate::wire::membership::{
+    CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, OrderTask,
+    Receipt,
+};
+use std::ops::Range;
+use std::time::Duration;
+
+const THREE_HOSTS: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
+/// Five stripes in two groups.
+const CHUNKS: u32 = 20;
+const WHOLE: Option<Margin> = Some(Margin { disks: 2, hosts: 1 });
+
+/// A cluster with one file, and its leader.
+#[derive(Clone)]
+struct Leader {
+    machine: Machine,
+    blob: BlobNumber,
+    converter: Converter,
+    dead: Vec<u64>,
+    makes_backups: bool,
+    /// The nodes on this host compute wrong parity, and always the same.
+    lying_host: Option<&'static str>,
+}
+
+impl Leader {
+    fn on(mut machine: Machine) -> Leader {
+        let blob = machine.create(create_request(1, "f"), &[1, 2, 6]).unwrap().blob;
+        machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 6]).unwrap();
+        let of_group = |(group, chunks): (u32, Range<u32>)| {
+            report(group, 1, chunks.map(|index| chunk(index, CHUNK, 0, &[1, 2, 6])).collect())
+        };
+        machine
+            .commit(finished(blob, 1, (CHUNKS * CHUNK).into(), [(0, 0..16), (1, 16..CHUNKS)].map(of_group).into()))
+            .unwrap();
+        let converter = Converter::default();
+        let mut leader = Leader { machine, blob, converter, dead: Vec::new(), makes_backups: true, lying_host: None };
+        leader.set("erasure_after_ms=0s");
+        leader.set("erasure=1");
+        leader
+    }
+
+    fn coded(hosts: &[&str]) -> Leader {
+        let mut leader = Leader::on(on_hosts(hosts));
+        leader.run();
+        assert_eq!(leader.stages(), [Some(CodingStage::Coded); 2]);
+        leader
+    }
+
+    fn set(&mut self, setting: &str) {
+        self.machine.once(ChangeSettings { changes: vec![setting.parse().unwrap()] }).unwrap();
+    }
+
+    fn nodes(&self) -> KnownNodes {
+        let mut nodes = known_nodes(&self.machine, &self.dead);
+        for (id, facts) in &mut nodes {
+            let record = node(&self.machine.state, *id).unwrap().unwrap();
+            (facts.domains, facts.mode) = (record.location.domains(), record.mode);
+        }
+        nodes
+    }
+
+    fn groups(&self) -> Vec<GroupFacts> {
+        group_facts(&self.machine.state, &[0, 1].map(|index| (self.blob, GroupIndex(index)))).unwrap()
+    }
+
+    fn stages(&self) -> Vec<Option<CodingStage>> {
+        self.groups().iter().map(|group| group.coding().map(|facts| facts.coding.stage)).collect()
+    }
+
+    /// Returns the members of all stripes, or else the data chunks.
+    fn chunks(&self) -> Vec<ChunkFacts> {
+        let of_group = |group: GroupFacts| match group.coding() {
+            Some(facts) => facts.stripes.iter().flat_map(|stripe| stripe.members.clone()).collect(),
+            None => group.chunks,
+        };
+        self.groups().into_iter().flat_map(of_group).collect()
+    }
+
+    fn holders(&self, chunk: &ChunkFacts) -> Vec<u64> {
+        let live = chunk.copies.iter().filter(|it| it.counts && !self.dead.contains(&it.node.0));
+        live.map(|copy| copy.node.0).collect()
+    }
+
+    /// Returns the number of copies of all chunks on live nodes.
+    fn copies(&self) -> usize {
+        self.chunks().iter().map(|chunk| self.holders(chunk).len()).sum()
+    }
+
+    /// Returns the least margin of the data chunks.
+    fn margin(&self) -> Option<Margin> {
+        let nodes = self.nodes();
+        let live = |node: NodeId| (!self.dead.contains(&node.0)).then(|| nodes[&node].domains);
+        let margins = |group: GroupFacts| Vec::from_iter(group.chunks.iter().map(|chunk| group.margin(chunk, &live)));
+        let all = self.groups().into_iter().flat_map(margins).collect::<Option<Vec<Margin>>>()?;
+        Some(Margin { disks: all.iter().map(|it| it.disks).min()?, hosts: all.iter().map(|it| it.hosts).min()? })
+    }
+
+    /// Lets enough rounds pass for any change to end.
+    fn run(&mut self) {
+        (0..25).for_each(|_| self.round());
+    }
+
+    fn round(&mut self) {
+        self.machine.wait(60_000);
+        let (nodes, groups, state) = (self.nodes(), self.groups(), &self.machine.state);
+        let (counters, applied) = (counters(state).unwrap(), self.machine.log.len() as u64);
+        let (time, now) = (counters.time, Duration::from_millis(self.machine.now));
+        let (settings, may_code) = (cluster(state).unwrap().unwrap().1, may_code(state, time).unwrap());
+        let (mut leases, mut balancer) = (OrderLeases::default(), Balancer::default());
+        let view = ClusterView { nodes: &nodes, listened: true, now, time };
+        self.converter.note(CodingProgress {
+            time,
+            applied,
+            next_blob: counters.next_blob,
+            totals: *counters.coding,
+            may_code,
+        });
+        self.converter.observe(&nodes, &settings, self.makes_backups.then_some(applied), now);
+        balancer.observe(&nodes, &settings, &leases, now);
+        let mut orders =
+            plan(&Vec::from_iter(groups.iter().map(|it| (it.clone(), Duration::ZERO))), &view, &mut leases).orders;
+        orders.extend(self.converter.plan((&groups, None), &view, &mut leases, &mut balancer));
+        for group in &groups {
+            self.converter.review(group, &nodes);
+            balancer.choose_surplus(group, &view);
+        }
+        orders.into_iter().for_each(|(node, task)| self.obey(node, &task));
+        if let Some(command) = self.converter.next_command(&nodes) {
+            self.machine.apply(command).unwrap();
+        }
+        for node in nodes.keys() {
+            let (before, surplus) = (self.margin(), balancer.hand_out(*node));
+            self.delete(node.0, surplus);
+            assert!(self.margin() >= before.min(WHOLE), "a deletion on {node} has taken the margin from {before:?}");
+        }
+    }
+
+    fn computed(&self, computer: NodeId, chunk: ChunkIndex) -> Digest {
+        let host = node(&self.machine.state, computer).unwrap().unwrap().location.host;
+        checksum(chunk.0, u8::from(chunk.group().is_parity() && self.lying_host == Some(&host)))
+    }
+
+    fn obey(&mut self, node: NodeId, task: &OrderTask) {
+        let ((chunk, epoch, copy), group) = (task.key(), task.key().0.index.group());
+        let outcome = match *task {
+            OrderTask::Encode { .. } => {
+                let shape = GroupShape::of((CHUNKS * CHUNK).into(), CHUNK.try_into().unwrap(), group);
+                let checksums = (0..shape.parity_chunks()).map(|slot| self.computed(node, group.chunk(slot))).collect();
+                return self.converter.handle_encoded((self.blob, group.data()), node, checksums);
+            }
+            OrderTask::Rebuild { checksum, .. } if checksum != self.computed(node, chunk.index) => {
+                OrderOutcome::Disagrees
+            }
+            OrderTask::Rebuild { checksum, .. }
+            | OrderTask::Copy { checksum, .. }
+            | OrderTask::Verify { checksum, .. } => OrderOutcome::Done { read_back: checksum },
+        };
+        record(
+            &mut self.machine,
+            node.0,
+            vec![Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome }],
+        );
+    }
+
+    /// Asks for permission to delete copies, and returns how many may go.
+    fn delete(&mut self, node: u64, records: Vec<InventoryRecord>) -> usize {
+        let nodes = self.nodes();
+        let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node).collect();
+        let command =
+            UncountCopies { node: NodeId(node), incarnation: nodes[&NodeId(node)].incarnation, records, alive };
+        let dropped = match needs_six_hosts(&nodes) {
+            true => self.machine.apply(UncountSpreadCopies(command)),
+            false => self.machine.apply(command),
+        };
+        dropped.unwrap().dropped.len()
+    }
+
+    /// Lets each node in turn ask for permission to delete everything.
+    fn delete_all(&mut self) {
+        for node in self.nodes().keys() {
+            self.delete(node.0, self.chunks().iter().map(stored).collect());
+        }
+    }
+
+    /// Records a verified copy on `target`, which may replace the one that it was made from.
+    fn copy(&mut self, chunk: &ChunkFacts, target: u64, replaces: bool) {
+        let (source, to) = (self.holders(chunk)[0], self.nodes()[&NodeId(target)]);
+        let (replaces, reason) = (replaces.then_some(NodeId(source)), CopyReason::NodeDead);
+        let copy = CopyOrder { target: NodeId(target), incarnation: to.incarnation, drops: to.drops, replaces, reason };
+        let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
+        let (mark, outcome) = (OrderMark { term: 1, index: 1 }, OrderOutcome::Done { read_back: checksum });
+        let made = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
+        record(&mut self.machine, source, vec![made.clone()]);
+        record(&mut self.machine, target, vec![Receipt { copy: None, ..made }]);
+    }
+
+    fn inventory(&self, node: u64, chunk: &ChunkFacts) -> CheckedInventory {
+        let request = CheckInventory { after: None, records: vec![stored(chunk)], is_last: false };
+        check_inventory(
+            &self.machine.state,
+            NodeId(node),
+            OtherCopies::on(&self.nodes().into_keys().collect()),
+            &request,
+        )
+        .unwrap()
+    }
+
+    fn advance(&mut self, step: CodingStep) {
+        let steps = Vec::from_iter((0..2).map(|index| ((self.blob, GroupIndex(index)), step.clone())));
+        self.machine.apply(AdvanceCoding { steps, alive: self.nodes().into_keys().collect() }).unwrap();
+    }
+}
+
+fn stored(chunk: &ChunkFacts) -> InventoryRecord {
+    InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch }
+}
+
+#[test]
+fn a_file_is_coded_and_gets_its_copies_back() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!(counters(&leader.machine.state).unwrap().coding.coded_bytes, u64::from(CHUNKS * CHUNK));
+    consistency::check(&leader.machine.state);
+    leader.set("erasure=0");
+    leader.run();
+    assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 60));
+    assert_eq!(scan(&leader.machine, ScanRange::All, 9).len(), 2, "the groups of parity are gone");
+    consistency::check(&leader.machine.state);
+}
+
+#[test]
+fn a_copy_goes_only_if_all_members_keep_a_disk_of_their_own() {
+    let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"])) };
+    leader.run();
+    let before = leader.copies();
+    leader.delete_all();
+    assert_eq!(leader.copies(), before, "nothing goes while the parity is built");
+    for chunk in leader.chunks() {
+        (1..=7).for_each(|target| leader.copy(&chunk, target, false));
+    }
+    leader.advance(CodingStep::Complete);
+    assert_eq!(leader.stages(), [Some(CodingStage::Coded); 2]);
+    // The first host is asked last, so it would keep three members.
+    for node in (1..=7).rev() {
+        leader.delete(node, leader.chunks().iter().map(stored).collect());
+    }
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+}
+
+#[test]
+fn a_copy_stays_while_another_member_is_on_a_dead_disk() {
+    let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
+    let chunks = leader.chunks();
+    let free = (1..=7).find(|node| chunks[..6].iter().all(|it| leader.holders(it) != [*node])).unwrap();
+    leader.copy(&chunks[0], free, false);
+    leader.dead = leader.holders(&chunks[1]);
+    assert_eq!(leader.delete(free, vec![stored(&chunks[0])]), 0);
+    leader.dead.clear();
+    assert_eq!(leader.delete(free, vec![stored(&chunks[0])]), 1);
+}
+
+#[test]
+fn six_hosts_get_one_member_each() {
+    let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
+    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+    let moved = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
+    [1, 2].into_iter().for_each(|target| leader.copy(&moved, target, false));
+    assert_eq!(leader.delete(7, vec![stored(&moved)]), 0);
+}
+
+#[test]
+fn two_zones_keep_their_copies_and_three_get_two_members_each() {
+    for (zones, stage) in [(&[1, 1, 1, 2, 2, 2][..], None), (&[1, 1, 1, 1, 2, 2, 3, 3], Some(CodingStage::Coded))] {
+        let mut machine = Machine::with_nodes(0);
+        for (node, zone) in (1..).zip(zones) {
+            join_at(
+                &mut machine,
+                node,
+                Location { zone: zone.to_string(), host: node.to_string(), ..Location::default() },
+            );
+        }
+        let mut leader = Leader::on(machine);
+        leader.run();
+        assert_eq!(leader.stages(), [stage; 2], "{zones:?}");
+        leader.dead = (1..).zip(zones).filter(|(_, zone)| **zone == 1).map(|(node, _)| node).collect();
+        assert!(stage.is_none() || leader.margin().is_some());
+    }
+}
+
+#[test]
+fn a_copy_beside_another_member_replaces_nothing() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    let chunks = leader.chunks();
+    leader.copy(&chunks[0], leader.holders(&chunks[1])[0], true);
+    assert_eq!((leader.copies(), leader.margin()), (31, WHOLE));
+}
+
+#[test]
+fn a_drain_moves_each_member_once() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    join_at(&mut leader.machine, 7, Location { host: "a".to_owned(), ..Location::default() });
+    let made = counters(&leader.machine.state).unwrap().copies_made;
+    leader.machine.once(SetNodeMode { node: NodeId(1), mode: NodeMode::Draining }).unwrap();
+    leader.run();
+    leader.dead = vec![1];
+    assert_eq!((leader.margin(), counters(&leader.machine.state).unwrap().copies_made), (WHOLE, made + 5));
+}
+
+#[test]
+fn wrong_parity_of_one_host_is_never_relied_on() {
+    let mut disagreements = 0;
+    for host in ["a", "b", "c"] {
+        let mut leader = Leader { lying_host: Some(host), ..Leader::on(on_hosts(&THREE_HOSTS)) };
+        leader.run();
+        for facts in
+            leader.groups().iter().filter_map(GroupFacts::coding).filter(|it| it.coding.stage == CodingStage::Coded)
+        {
+            let mut members = facts.stripes.iter().flat_map(|stripe| &stripe.members);
+            assert!(members.all(|member| member.checksum == checksum(member.chunk.index.0, 0)), "host {host} lies");
+        }
+        disagreements += counters(&leader.machine.state).unwrap().coding.disagreements;
+    }
+    assert!(disagreements > 0);
+}
+
+#[test]
+fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
+    let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
+    while leader.stages() != [Some(CodingStage::Building); 2] {
+        assert!(leader.machine.now < 600_000);
+        leader.round();
+    }
+    let group = leader.groups().remove(1);
+    let facts = group.coding().unwrap();
+    let neighbour = NodeId(((facts.coding.encoder.0 - 1) ^ 1) + 1);
+    for (member, target) in facts.stripes[0].members.iter().zip(1..) {
+        let ChunkFacts { chunk, epoch, checksum, .. } = *member;
+        let (to, reason) = (leader.nodes()[&NodeId(target)], CopyReason::TooFew);
+        let copy =
+            CopyOrder { target: NodeId(target), incarnation: to.incarnation, drops: to.drops, replaces: None, reason };
+        let (mark, outcome) = (OrderMark { term: 1, index: 1 }, OrderOutcome::Done { read_back: checksum });
+        let made = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
+        record(&mut leader.machine, neighbour.0, vec![made.clone()]);
+        record(&mut leader.machine, target, vec![Receipt { copy: None, ..made }]);
+    }
+    leader.advance(CodingStep::Complete);
+    assert_eq!(leader.stages()[1], Some(CodingStage::Building));
+}
+
+#[test]
+fn copies_stay_until_a_backup_has_the_parity() {
+    let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
+    leader.run();
+    assert_eq!(leader.stages(), [Some(CodingStage::Building); 2]);
+    assert!(leader.converter.awaits_backup());
+    leader.makes_backups = true;
+    leader.run();
+    assert_eq!(leader.copies(), 30);
+}
+
+#[test]
+fn parity_that_a_recovery_has_forgotten_is_kept() {
+    let mut recovered = Leader::on(on_hosts(&THREE_HOSTS));
+    let mut lost = recovered.clone();
+    lost.run();
+    let parity = lost.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+    recovery::recover(&mut recovered.machine, 1_800_000_000);
+    recovered.machine.wait(60_000);
+    let checked = recovered.inventory(lost.holders(&parity)[0], &parity);
+    assert_eq!((checked.unknown, checked.garbage), (vec![0], vec![]));
+}
+
+#[test]
+fn a_chunk_is_lost_only_below_four_members() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    leader.dead = vec![1, 3, 5];
+    assert_eq!(leader.margin(), None);
+    leader.dead = vec![1, 3];
+    assert_eq!(leader.margin(), Some(Margin { disks: 0, hosts: 0 }));
+    for (node, host) in [(7, "a"), (8, "b")] {
+        join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
+    }
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+}
+
+#[test]
+fn the_members_of_a_lost_host_get_stand_ins() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    leader.dead = vec![5, 6];
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin().map(|margin| margin.disks)), (30, Some(1)));
+    let nodes = leader.nodes();
+    assert!(leader.groups().iter().all(|group| assess(group, &nodes).chunks_below > 0));
+    leader.dead.clear();
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+}
+
+#[test]
+fn parity_stays_until_all_copies_are_back() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    leader.machine.once(SetReplication { target: by_name("f"), copies: Some(4) }).unwrap();
+    for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
+        leader.copy(chunk, (leader.holders(chunk)[0] + 1) % 6 + 1, false);
+    }
+    leader.delete_all();
+    leader.advance(CodingStep::Finish);
+    assert_eq!((leader.stages(), leader.copies()), (vec![Some(CodingStage::Leaving); 2], 50));
+    leader.dead = vec![1];
+    leader.run();
+    assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 80));
+}
+
+#[test]
+fn parity_goes_with_its_blob() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    let parity = leader.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+    leader.machine.remove("f");
+    leader.machine.wait(2 * delete_grace_ms());
+    leader.machine.reclaim_all();
+    leader.machine.wait(2 * delete_grace_ms());
+    leader.machine.reclaim_all();
+    assert_eq!(scan(&leader.machine, ScanRange::All, 9), []);
+    assert_eq!(*counters(&leader.machine.state).unwrap().coding, Default::default());
+    assert_eq!(leader.inventory(leader.holders(&parity)[0], &parity).garbage, [0]);
+}
+
+#[test]
+fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap();
+    leader.run();
+    assert_eq!(leader.stages(), [None; 2]);
+    let mut forced = leader.clone();
+    forced.set("erasure_despite_old_clients=1");
+    leader.machine.wait(OLD_CLIENT_KEPT_MS);
+    for mut leader in [forced, leader] {
+        leader.run();
+        assert_eq!(leader.copies(), 30);
+    }
+}
+
+#[test]
+fn a_file_that_can_be_decoded_is_not_given_up() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    let file = leader.machine.stat("f").unwrap();
+    let request = GiveUp { keeper: KeeperId::Version(file.inode, file.commit), lost: (leader.blob, GroupIndex(0)) };
+    for (present, is_lost) in [(&[3, 4, 5, 6][..], false), (&[4, 5, 6], true)] {
+        let given_up = leader.machine.once(GiveUpKeeper { request, present: ids(present).into_iter().collect() });
+        assert_eq!(given_up.unwrap().fate != KeeperFate::NotLost, is_lost);
+    }
+}
+
+#[test]
+fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    for (node, host) in [(7, "d"), (8, "e"), (9, "f")] {
+        join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
+    }
+    leader.chunks().iter().step_by(6).for_each(|chunk| leader.copy(chunk, 7, false));
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+}
+
+#[test]
+fn copies_on_one_host_do_not_replace_parity() {
+    let mut leader = Leader::coded(&["a", "a", "a", "b", "b", "c", "c"]);
+    leader.advance(CodingStep::Leave);
+    for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
+        (1..=3).for_each(|target| leader.copy(chunk, target, false));
+    }
+    leader.dead = vec![4, 5, 6, 7];
+    let parity = Vec::from_iter(leader.chunks().iter().filter(|chunk| chunk.is_parity()).map(stored));
+    assert!((1..=7).all(|node| leader.delete(node, parity.clone()) == 0));
+}
+
+#[test]
+fn a_disk_in_a_second_rack_does_not_degrade_stripes() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    join_at(&mut leader.machine, 7, Location { rack: "new".to_owned(), host: "d".to_owned(), ..Location::default() });
+    leader.dead = vec![1];
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert!(leader.groups().iter().all(|group| !assess(group, &leader.nodes()).is_needy()));
+}

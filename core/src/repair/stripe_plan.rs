@@ -1,0 +1,274 @@
+//! Plans the copies that give each member of a stripe a disk of its own.
+//!
+//! One rule serves new parity, dead disks and drains: as many members as possible are assigned to the disks that have them, and each other
+//! member is sent to a disk that fits. It is copied if a holder responds, and else rebuilt from the stripe. If no disk fits, a member
+//! without any copy gets a *stand-in* beside others.
+
+use super::lease::NodeWorkload;
+use super::plan::{answering, has_room, order_copy, replaced, seed, source, verify};
+use super::stand_in::has_plenty_of_room;
+use super::stripe::{StripeFacts, in_service, least_limit, live, strictest_limit};
+use super::{
+    ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason, WaitingChunk,
+};
+use crate::erasure::{Coding, CodingStage, Holder, SpreadLimit, margin};
+use crate::id::NodeId;
+use crate::limit::{REPAIR_COPIES_MAX, STAND_IN_DELAY_MS};
+use crate::location::{DomainKind, Domains};
+use crate::placement::{self, PlacementCandidate};
+use crate::wire::NodeAddress;
+use crate::wire::membership::{CopyOrder, CopyReason, MemberSource, OrderTask, StripeSources};
+use crate::wire::metadata::Health;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The number of holders of a member that an order names.
+const HOLDERS_MAX: usize = 3;
+
+/// A stripe that is being built, or is coded.
+pub(super) struct StripeNeed<'g> {
+    pub stripe: &'g StripeFacts,
+    pub coding: Coding,
+    /// How long its group has been waiting for repair.
+    pub waited: Duration,
+}
+
+impl StripeNeed<'_> {
+    /// Adds the orders and the waits of the stripe to `plan`.
+    pub fn plan(&self, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
+        let is_building = self.coding.stage == CodingStage::Building;
+        // The balancer begins to spread a coded stripe further, within its budget. Its first copy makes the others necessary.
+        let is_spreading = is_building || self.stripe.has_further_copies(view.nodes);
+        let limit = if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
+        let (present, mut expected) = (self.stripe.holders(&live(view.nodes)), self.expected_holders(view, leases));
+        let mut chosen = limit.assign(&expected);
+        // Members without any copy come first.
+        let mut places = Vec::from_iter(0..present.len());
+        places.sort_by_key(|place| present[*place].len());
+        for place in places {
+            let member = &self.stripe.members[place];
+            let is_under_way = |node| leases.of_chunk(member.chunk, member.epoch).any(|(target, _)| target == node);
+            let is_agreed = !member.is_parity() || self.coding.agreed.has(member.chunk.index.slot());
+            let order = match chosen[place].map(|holder| holder.node) {
+                Some(node) if member.is_on(node) && present[place].iter().any(|it| it.node == node) && is_agreed => {
+                    continue;
+                }
+                _ if !view.listened => Err(WaitReason::Listening),
+                Some(node) if is_under_way(node) => Err(WaitReason::UnderWay),
+                // It was found after a recovery. Another host must still compute it.
+                Some(node) if !is_agreed => self.send(member, (node, None, CopyReason::TooFew), view, leases),
+                Some(node) if view.nodes.get(&node).is_some_and(|it| it.is_awaited) => Err(WaitReason::HostAway),
+                Some(_) => Err(WaitReason::Maintenance),
+                None if margin(&present, place).is_none() => {
+                    let is_bad = member.copies.iter().any(|copy| copy.bad.is_some());
+                    Err(if is_bad { WaitReason::LastCopyBad } else { WaitReason::NoCopyLeft })
+                }
+                None => self.target(place, (limit, &chosen, &expected), view, leases).and_then(|(target, fits)| {
+                    let (replaces, reason) = match is_spreading && !present[place].is_empty() {
+                        true => (None, CopyReason::Misplaced),
+                        false => replaced(member, view, leases),
+                    };
+                    // The record of the lost copy stays beside a stand-in, so that a new leader finds the stripe.
+                    let order = self.send(member, (target.node, replaces.filter(|_| fits), reason), view, leases)?;
+                    expected[place].push(target);
+                    chosen[place] = fits.then_some(target);
+                    Ok(order)
+                }),
+            };
+            match order {
+                Ok(order) => plan.orders.push(order),
+                Err(why) => plan.held_back.push(WaitingChunk { chunk: member.chunk, missing: 1, why }),
+            }
+        }
+    }
+
+    /// Returns the holders of each member that stay, then those that are getting it, and then those that are expected back. Nobody waits
+    /// for a host while the stripe also lacks something else.
+    fn expected_holders(&self, view: &ClusterView<'_>, leases: &OrderLeases) -> Vec<Vec<Holder>> {
+        let is_away = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
+        let has_copy = |member: &ChunkFacts| member.copies.iter().any(|copy| copy.is_live(view.nodes) || is_away(copy));
+        let may_wait = self.coding.stage == CodingStage::Building || self.stripe.members.iter().all(has_copy);
+        let of_member = |member: &ChunkFacts| {
+            let staying = member.copies.iter().filter(|copy| copy.stays(view.nodes)).map(|copy| copy.node);
+            let coming = leases.of_chunk(member.chunk, member.epoch).map(|(target, _)| target);
+            let away = member.copies.iter().filter(|copy| may_wait && is_away(copy)).map(|copy| copy.node);
+            let holder = |node| Some(Holder { node, domains: view.nodes.get(&node)?.domains });
+            staying.chain(coming).chain(away).filter_map(holder).collect()
+        };
+        self.stripe.members.iter().map(of_member).collect()
+    }
+
+    /// Chooses the disk for a member that is not assigned. The flag is false for a stand-in.
+    fn target(
+        &self,
+        place: usize,
+        (limit, chosen, expected): (SpreadLimit, &[Option<Holder>], &[Vec<Holder>]),
+        view: &ClusterView<'_>,
+        leases: &OrderLeases,
+    ) -> Result<(Holder, bool), WaitReason> {
+        let (member, length) = (&self.stripe.members[place], u64::from(self.stripe.members[place].length));
+        let unfit = Vec::from_iter(leases.unfit_targets(member.chunk, view.now));
+        let is_able = |(node, facts, busy): &(NodeId, &NodeFacts, NodeWorkload)| {
+            (facts.health == Health::Alive && facts.takes_chunks && facts.mode.stays())
+                && facts.available_bytes.saturating_sub(busy.taken_bytes) >= length
+                && !member.is_on(*node)
+                && !unfit.contains(node)
+        };
+        let mut able = Vec::from_iter(leases.with_workloads(view.nodes).filter(is_able));
+        let taken = Vec::from_iter(chosen.iter().flatten().map(|holder| holder.domains));
+        let fits = |node: NodeId, domains: Domains| {
+            chosen.iter().flatten().all(|holder| holder.node != node) && limit.allows(domains, &taken)
+        };
+        let has_fitting = able.iter().any(|(node, facts, _)| fits(*node, facts.domains));
+        let mut beside = taken.clone();
+        if has_fitting {
+            able.retain(|(node, facts, _)| fits(*node, facts.domains));
+        } else if self.coding.stage != CodingStage::Coded || !expected[place].is_empty() || able.is_empty() {
+            return Err(WaitReason::NoTarget);
+        } else {
+            beside = expected.iter().flatten().map(|holder| holder.domains).collect();
+            // As with copies, a stand-in comes late and leaves room for uploads, unless the next lost disk would lose data.
+            if margin(&self.stripe.holders(&live(view.nodes)), place).is_some_and(|margin| margin.disks > 0) {
+                if self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
+                    return Err(WaitReason::HostAwaited);
+                }
+                able.retain(|(_, facts, busy)| has_plenty_of_room(facts, busy.taken_bytes + length));
+            }
+        }
+        let rank = |(node, facts, _): &(NodeId, &NodeFacts, NodeWorkload)| {
+            let on_disk = expected.iter().flatten().filter(|holder| !has_fitting && holder.node == *node).count();
+            (!facts.is_reachable, on_disk, facts.domains.overlap(&beside))
+        };
+        let best = able.iter().map(rank).min().ok_or(WaitReason::HostsTooFull)?;
+        able.retain(|it| rank(it) == best && has_room(it.2.takes, it.2.taken_bytes, member.length));
+        let candidate = |(node, facts, busy): (NodeId, &NodeFacts, NodeWorkload)| PlacementCandidate {
+            node,
+            available_bytes: facts.available_bytes.saturating_sub(busy.taken_bytes),
+            writes: facts.writes.saturating_add(u32::try_from(busy.takes).unwrap_or(u32::MAX)),
+            fresh: true,
+            slow: false,
+            domains: facts.domains,
+        };
+        let free = Vec::from_iter(able.into_iter().map(candidate));
+        let node = placement::choose_one(&free, seed(member)).ok_or(WaitReason::TargetsBusy)?;
+        Ok((Holder { node, domains: view.nodes[&node].domains }, has_fitting))
+    }
+
+    /// Orders a copy of a member, or else that it is computed. Parity is computed until a second host agrees on it.
+    fn send(
+        &self,
+        member: &ChunkFacts,
+        (target, replaces, reason): (NodeId, Option<NodeId>, CopyReason),
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
+        if leases.copies() >= REPAIR_COPIES_MAX {
+            return Err(WaitReason::ClusterBusy);
+        }
+        let is_agreed = !member.is_parity() || self.coding.agreed.has(member.chunk.index.slot());
+        match source(member, view, leases) {
+            Ok(source) if is_agreed => order_copy(
+                (member, self.stripe.least_worth(view.nodes)),
+                (source, target),
+                (replaces, reason),
+                view,
+                leases,
+            ),
+            Err(WaitReason::SourcesBusy) if is_agreed => Err(WaitReason::SourcesBusy),
+            _ => order_rebuild((self.stripe, &self.coding), member, (target, replaces, reason), view, leases),
+        }
+    }
+}
+
+/// Returns the order to compute a member and the node that executes it, and records it in `leases`. That node has the most of the other
+/// members, and is not on the host of the encoder if nobody has agreed with that yet.
+pub(super) fn order_rebuild(
+    (stripe, coding): (&StripeFacts, &Coding),
+    member: &ChunkFacts,
+    (target, replaces, reason): (NodeId, Option<NodeId>, CopyReason),
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+) -> Result<(NodeId, OrderTask), WaitReason> {
+    let is_agreed = !member.is_parity() || coding.agreed.has(member.chunk.index.slot());
+    // A second opinion on parity must come from the data.
+    let is_input = |other: &ChunkFacts| other.chunk != member.chunk && (is_agreed || !other.is_parity());
+    let sources = sources(stripe, is_input, view, leases).ok_or(WaitReason::NoSource)?;
+    let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
+    let doubted_host = view.nodes.get(&coding.encoder).map(host).filter(|_| !is_agreed);
+    let able = view.nodes.iter().filter(|(node, facts)| {
+        facts.health == Health::Alive
+            && **node != target
+            && Some(host(facts)) != doubted_host
+            && !leases.is_avoided(member.chunk, **node, view.now)
+    });
+    let rank = |node: NodeId| {
+        let has = |source: &&MemberSource| source.holders.iter().any(|holder| holder.node == node);
+        (leases.is_doubted(member.chunk, node, view.now), Reverse(sources.members.iter().filter(has).count()))
+    };
+    let able = Vec::from_iter(able.map(|(node, facts)| (rank(*node), leases.busy(*node), *node, facts.incarnation)));
+    let best = able.iter().map(|(rank, ..)| *rank).min().ok_or(WaitReason::NoSource)?;
+    let free = able
+        .into_iter()
+        .filter(|(rank, busy, ..)| *rank == best && has_room(busy.sends, busy.sent_bytes, member.length));
+    let (.., node, incarnation) = free.min_by_key(|(_, busy, ..)| busy.sends).ok_or(WaitReason::SourcesBusy)?;
+    let to = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
+    let copy = CopyOrder { target, incarnation: to.incarnation, drops: to.drops, replaces, reason };
+    let ChunkFacts { chunk, epoch, checksum, length, .. } = *member;
+    leases.grant_rebuild(chunk, epoch, (node, incarnation), &copy, length.into(), view.now);
+    let is_urgent = stripe.least_worth(view.nodes) < 2;
+    Ok((node, OrderTask::Rebuild { chunk, epoch, checksum, address: to.address, copy, is_urgent, sources }))
+}
+
+/// Returns where the members for which `is_input` is true can be read, or `None` if they are too few.
+pub(super) fn sources(
+    stripe: &StripeFacts,
+    is_input: impl Fn(&ChunkFacts) -> bool,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Option<StripeSources> {
+    let source = |(member, chunk): (usize, &ChunkFacts)| {
+        let address =
+            |copy: &CopyFacts| Some(NodeAddress { node: copy.node, address: view.nodes.get(&copy.node)?.address });
+        let holders = Vec::from_iter(answering(chunk, view, leases).filter_map(address).take(HOLDERS_MAX));
+        let source = MemberSource { member: member as u8, epoch: chunk.epoch, checksum: chunk.checksum, holders };
+        (is_input(chunk) && !source.holders.is_empty()).then_some(source)
+    };
+    let members = Vec::from_iter(stripe.stripe.members().zip(&stripe.members).filter_map(source));
+    let sources = StripeSources { stripe: stripe.stripe, members, tokens: BTreeMap::new() };
+    (sources.members.len() >= stripe.stripe.members_needed()).then_some(sources)
+}
+
+/// Adds orders to read back the copies that must be verified before others are deleted, and the bad ones that may be readable by now.
+pub(super) fn verify_stripes(
+    group: &GroupFacts,
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+    plan: &mut RepairPlan,
+) {
+    let Some(facts) = group.coding() else { return };
+    for stripe in &facts.stripes {
+        let needs_checks = stripe.needs_checks(facts.coding.stage, group.replication, view.nodes);
+        let mut holders = stripe.holders(&in_service(view.nodes));
+        for (holders, verified) in holders.iter_mut().zip(stripe.verified_holders(view.nodes)) {
+            holders.sort_by_key(|holder| !verified.contains(holder));
+        }
+        let chosen = strictest_limit(view.nodes).assign(&holders);
+        let is_whole = chosen.iter().all(Option::is_some);
+        for (member, chosen) in stripe.members.iter().zip(chosen) {
+            let stays = |copy: &CopyFacts| match facts.coding.stage {
+                CodingStage::Leaving => !member.is_parity(),
+                CodingStage::Building => is_whole && chosen.is_some_and(|holder| holder.node == copy.node),
+                // After a move, the balancer must be free to keep either copy.
+                CodingStage::Coded => chosen.is_some_and(|holder| holder.node == copy.node) || !is_fresh(stripe),
+            };
+            let copies = member.copies.iter().filter(|copy| copy.bad.is_some() || needs_checks && stays(copy));
+            verify(&ChunkFacts { copies: copies.copied().collect(), ..*member }, view, leases, &mut plan.orders);
+        }
+    }
+}
+
+/// Returns true if several data chunks of a stripe have further copies, as they do right after it was coded.
+pub(super) fn is_fresh(stripe: &StripeFacts) -> bool {
+    stripe.data().filter(|chunk| chunk.count(|copy| copy.counts) > 1).nth(1).is_some()
+}

@@ -1,0 +1,50 @@
+//! The request that shows the state of erasure coding.
+
+use crate::erasure::{CodingTotals, Unsuitable};
+use crate::id::BlobNumber;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Asks what erasure coding has saved and can save, for a page of blobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyCoding {
+    /// [`CodingSurvey::next`] of the previous page.
+    pub after: Option<BlobNumber>,
+}
+
+/// The reply to [`SurveyCoding`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CodingSurvey {
+    /// The groups with parity in the whole cluster.
+    pub totals: CodingTotals,
+    /// The clients of the last week that cannot decode, each with the time since it was recorded.
+    pub old_clients: Vec<(String, Duration)>,
+    /// The data that has no parity yet, and would get it.
+    pub waiting_bytes: u64,
+    /// The data that would get it if it were not deleted.
+    pub deleted_bytes: u64,
+    /// The data that keeps its copies, by the reason.
+    pub unsuitable_bytes: BTreeMap<Unsuitable, u64>,
+    /// The disk space that the coded data would need in addition as copies.
+    pub saved_bytes: u64,
+    /// The disk space that the data will free that waits, or whose parity is being built.
+    pub saving_bytes: u64,
+    /// Where the next page begins, if there is one.
+    pub next: Option<BlobNumber>,
+}
+
+impl CodingSurvey {
+    /// Returns the sum with the next page.
+    #[must_use]
+    pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
+        page.waiting_bytes += self.waiting_bytes;
+        page.deleted_bytes += self.deleted_bytes;
+        page.saved_bytes += self.saved_bytes;
+        page.saving_bytes += self.saving_bytes;
+        for (reason, bytes) in self.unsuitable_bytes {
+            *page.unsuitable_bytes.entry(reason).or_default() += bytes;
+        }
+        page
+    }
+}

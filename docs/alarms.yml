@@ -206,6 +206,19 @@ groups:
         annotations:
           problems: mirror_unconfirmed mirror_differs
           summary: "a mirror differs from its source, or is read-only after a recovery; see dfs-cli status"
+      - alert: DfsParityDisputed
+        expr: max(dfs_problems{kind="parity_disputed"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          problems: parity_disputed
+          summary: "storage nodes have computed different parity, so one may have bad memory; see dfs-cli status"
+      - alert: DfsCodingHeldBack
+        expr: max(dfs_problems{kind="coding_held_back"}) > 0
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          problems: coding_held_back
+          summary: "erasure coding converts no data; see dfs-cli erasure status"
       - alert: DfsWastefulFiles
         expr: max(dfs_problems{kind="wasteful_files"}) > 0
         for: 30m

@@ -64,6 +64,11 @@ impl PeerHealth {
         self.records.lock().failed.insert(node, Instant::now());
     }
 
+    /// Clears the earlier failures of a storage node, which has served a read whose duration says nothing about its speed.
+    pub(crate) fn record_response(&self, node: NodeId) {
+        self.records.lock().failed.remove(&node);
+    }
+
     /// Records that `node` was slow: another replica was asked later but delivered first.
     pub(crate) fn record_overtaken(&self, node: NodeId) {
         self.records.lock().overtaken.insert(node, Instant::now());

@@ -34,7 +34,7 @@ use crate::source::Source;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
 use dfs_core::checksum::Digest;
-use dfs_core::erasure::fitting_chunk_size;
+use dfs_core::erasure::{SHORT_STREAM_BYTES, UNCODED_BYTES_MAX, fitting_chunk_size};
 use dfs_core::id::{BlobNumber, ChunkIndex, UploadNonce};
 use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
@@ -108,9 +108,8 @@ impl<'a, S: Source> Stager<'a, S> {
         if let Some(first) = self.small.take() {
             return Box::pin(self.send(chunker, first)).await;
         }
-        let fitting = self.said.or(self.request.size_hint).map(|size| fitting_chunk_size(Some(size)));
-        if let Some(fitting) = fitting.filter(|size| self.request.chunk_size.is_none() && *size != ChunkSize::default())
-            && Box::pin(self.client.leader.is_coding()).await?
+        if self.request.chunk_size.is_none()
+            && let Some(fitting) = self.fit_to_stripes(&mut chunker).await?
         {
             (self.request.chunk_size, chunker.chunk_size) = (Some(fitting), fitting);
         }
@@ -130,6 +129,21 @@ impl<'a, S: Source> Stager<'a, S> {
             }
         }
         Box::pin(self.send(chunker, first)).await
+    }
+
+    /// Returns the chunk size with which the source fills its stripes, if erasure coding is on and that is not the default. The size of a
+    /// short pipe is found by reading it into memory.
+    async fn fit_to_stripes(&mut self, chunker: &mut Chunker<S>) -> Result<Option<ChunkSize>, ClientError> {
+        let fitting = |size| Some(fitting_chunk_size(Some(size))).filter(|it| *it != ChunkSize::default());
+        let leader = &self.client.leader;
+        let is_coding = || Box::pin(leader.is_coding());
+        Ok(match self.said.or(self.request.size_hint).map(fitting) {
+            Some(Some(size)) => is_coding().await?.then_some(size),
+            None if chunker.find_size(UNCODED_BYTES_MAX).await?.is_none() && is_coding().await? => {
+                chunker.find_size(SHORT_STREAM_BYTES).await?.and_then(fitting)
+            }
+            Some(None) | None => None,
+        })
     }
 
     /// Ends the work. Without an `error`, reports the progress of a small source, because it is not uploaded again. Otherwise

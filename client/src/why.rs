@@ -7,7 +7,7 @@ use crate::{Client, ClientError, FileName};
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
-use dfs_core::repair::ChunkExplanation;
+use dfs_core::repair::{ChunkExplanation, NodeVerdict};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::StorageLoad;
@@ -100,13 +100,16 @@ async fn stripe_lines(
 /// Explains a chunk.
 pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
     let known = client.admin().nodes().await?.storage;
+    let has_member =
+        |id| told.stripe.iter().flat_map(|stripe| &stripe.members).any(|(_, holders)| holders.contains(&id));
     let row = |(verdict, id): &(_, NodeId)| {
+        let is_taken = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_member(*id);
         let node = known.iter().find(|node| node.address.node == *id)?;
         Some([
             NodeName::storage(*id).to_string(),
             words::place(node),
             words::storage_state(node),
-            words::verdict_text(*verdict).to_owned(),
+            if is_taken { "has another member of the stripe" } else { words::verdict_text(*verdict) }.to_owned(),
         ])
     };
     let rows: Vec<_> = told.nodes.iter().take(NODES_MAX).filter_map(row).collect();

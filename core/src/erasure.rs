@@ -37,6 +37,8 @@ pub const LIKE_COPIES: u8 = PARITY_MEMBERS as u8 + 1;
 pub const UNCODED_BYTES_MAX: u64 = 1 << 20;
 /// Blobs with larger chunks keep their copies, because a storage node has a stripe in memory. In bytes.
 const CODED_CHUNK_BYTES_MAX: u32 = 16 << 20;
+/// A stream of up to so many bytes needs smaller chunks than the default to fill its stripes.
+pub const SHORT_STREAM_BYTES: u64 = 32 << 20;
 /// The chunk size of a stream whose length is not known, while it is short. In bytes.
 const STREAM_CHUNK_BYTES: u64 = 1 << 20;
 /// The parity of the first group. No upload can have this group, or a later one.
@@ -98,6 +100,19 @@ pub enum Unsuitable {
     LargeChunks,
     /// Coding would save less than a fifth.
     LittleSaving,
+}
+
+/// Why no data is converted, although the settings ask for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CodingObstacle {
+    /// The storage nodes of the cluster cannot have a stripe; see [`SpreadShortage`].
+    Disks,
+    /// Those that are alive and have room cannot.
+    Room,
+    /// Clients that cannot decode were seen in the last week.
+    OldClients,
+    /// The budget of rebalancing is zero.
+    NoBudget,
 }
 
 /// The bytes of the groups with parity.
@@ -338,6 +353,17 @@ impl CodingStage {
             CodingStage::Coded => "coded",
             CodingStage::Leaving => "leaving",
         }
+    }
+}
+
+impl fmt::Display for CodingObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CodingObstacle::Disks => "the cluster has too few disks, hosts, racks or zones for a stripe",
+            CodingObstacle::Room => "too few disks are in service and have room for a stripe",
+            CodingObstacle::OldClients => "clients of 0.1.0, which cannot decode, were seen in the last week",
+            CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
+        })
     }
 }
 

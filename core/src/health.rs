@@ -28,6 +28,7 @@ pub use kind::{Finder, Impact, ProblemKind, Severity};
 pub use majority::{Majority, member_host};
 pub use mirror::MirrorFault;
 
+use crate::erasure::CodingObstacle;
 use crate::format::FormatLevel;
 use crate::id::{InodeId, NodeId, NodeName};
 use crate::refusal::Refusal;
@@ -149,6 +150,10 @@ pub enum Problem {
     SnapshotsLate(u64),
     /// The mirror of this directory has a fault. [`ClusterSummary::mirrors`] has its status.
     MirrorFaulty(InodeId, MirrorFault),
+    /// No data is converted to or from stripes, for this reason.
+    CodingHeldBack(CodingObstacle),
+    /// In the last day, these storage nodes have computed different bytes for the same member of a stripe.
+    ParityDisputed(Vec<NodeId>),
 }
 
 impl Problem {
@@ -188,6 +193,8 @@ impl Problem {
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
             Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
             Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
+            Problem::CodingHeldBack(_) => ProblemKind::CodingHeldBack,
+            Problem::ParityDisputed(_) => ProblemKind::ParityDisputed,
             Problem::MirrorFaulty(_, fault) => match fault {
                 MirrorFault::Late => ProblemKind::MirrorLate,
                 MirrorFault::Fails => ProblemKind::MirrorFails,
@@ -232,6 +239,7 @@ impl Problem {
             | Problem::StorageNodesDraining(nodes)
             | Problem::StorageNodesSlow(nodes)
             | Problem::StorageDiskErrors(nodes)
+            | Problem::ParityDisputed(nodes)
             | Problem::RevocationsAwaited(nodes) => nodes,
             _ => &[],
         }
@@ -300,6 +308,8 @@ impl Problem {
             | Problem::StorageNodesDraining(_)
             | Problem::StorageNodesSlow(_)
             | Problem::StorageDiskErrors(_)
+            | Problem::CodingHeldBack(_)
+            | Problem::ParityDisputed(_)
             | Problem::UpgradeNotFinalized(_) => None,
         }
     }

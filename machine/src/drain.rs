@@ -20,7 +20,9 @@ const PAUSE_SHARE: u32 = 9;
 
 /// Begins to drain all these nodes, or none.
 pub async fn begin_drains(client: &Client, nodes: &[NodeName], notes: Notes) -> Result<(), Failure> {
-    client.admin().begin_drains(&nodes.iter().map(|node| node.id).collect::<Vec<_>>()).await?;
+    let ids = Vec::from_iter(nodes.iter().map(|node| node.id));
+    client.admin().check_stripes_fit(&ids).await?;
+    client.admin().begin_drains(&ids).await?;
     nodes.iter().for_each(|node| notes.tell(format_args!("{node} is draining, and is not chosen for new chunks")));
     Ok(())
 }

@@ -62,7 +62,8 @@ pub async fn serve(
     let mut link = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
     let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
-    children.follow(&file.nodes, &directory.mirrors()?);
+    // If the mirrors cannot be listed, the nodes still start, and the loop below reports it.
+    children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
     let down = watch::Sender::new(children.down());
     notifier.send("READY=1");
     let supervise = async {

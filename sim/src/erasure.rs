@@ -7,11 +7,11 @@ mod operator;
 
 use crate::checked_user::SharedRecords;
 use crate::cluster::{Cluster, ClusterShape, Shutdown, User};
-use crate::fault::{Fault, FaultKind};
 use crate::inspect::InspectionDepth;
 use crate::invariant::check_stripes;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
+use crate::swarm::RunPlan;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{Failure, Verdict};
 use crate::world::SimWorld;
@@ -35,20 +35,6 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of disks on each host.
 const LAYOUTS: [&[u64]; 4] = [&[2, 2, 2], &[3, 2, 2], &[2, 2, 2, 1], &[2, 1, 1, 1, 1, 1, 1]];
-/// The faults of a period. The operator destroys data, and only as much as the cluster promises to survive.
-const FAULTS: [FaultKind; 11] = [
-    FaultKind::Crash,
-    FaultKind::PowerCut,
-    FaultKind::CutSync,
-    FaultKind::Blackout,
-    FaultKind::Stop,
-    FaultKind::Pause,
-    FaultKind::Unplug,
-    FaultKind::LostReplies,
-    FaultKind::BadLink,
-    FaultKind::StallingDisk,
-    FaultKind::FullDisk,
-];
 
 /// A cluster, and what it must contain.
 struct CodedLife {
@@ -58,6 +44,8 @@ struct CodedLife {
     /// The storage nodes of each host.
     hosts: Vec<Vec<NodeName>>,
     files: Files,
+    /// The kinds of faults, and the nodes that may lose data in them.
+    plan: RunPlan,
     random: Random,
     is_on: bool,
 }
@@ -66,7 +54,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let (before, mut random) = (alive_tasks(), world.random("erasure"));
     let (layout, metadata) = (LAYOUTS[random.index(LAYOUTS.len())], [1, 3][random.index(2)]);
     world.trace().record("plan", format_args!("{metadata} metadata nodes, and hosts with {layout:?} disks"));
-    let (mut cluster, users) = Cluster::prepare(world, ClusterShape::of(metadata, layout.iter().sum(), 1))?;
+    let plan = RunPlan::draw_for(ClusterShape::of(metadata, layout.iter().sum(), 1), &mut random);
+    let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     let mut names = (1..).map(|id| NodeName::storage(NodeId(id)));
     let hosts = Vec::from_iter(layout.iter().map(|disks| Vec::from_iter(names.by_ref().take(*disks as usize))));
     for (host, node) in hosts.iter().enumerate().flat_map(|(host, nodes)| nodes.iter().map(move |node| (host, *node))) {
@@ -75,12 +64,22 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     cluster.start().await?;
     let (backup_interval_ms, rebalance_min_mib) = (random.within(5_000..=30_000), [0, 256][random.index(2)]);
     cluster
-        .initialise(0, ClusterSettings { backup_interval_ms, rebalance_min_mib, ..ClusterSettings::default() })
+        .initialise(
+            0,
+            ClusterSettings {
+                backup_interval_ms,
+                rebalance_min_mib,
+                drain_after_errors: 0,
+                ..ClusterSettings::default()
+            },
+        )
         .await?;
     let (cluster, shared) =
         (TestCluster::new(world, cluster, &users), SharedRecords::new(world.tally().clone(), world.trace().clone()));
-    let mut life = CodedLife { cluster, users, shared, hosts, files: Files::default(), random, is_on: false };
+    let mut life = CodedLife { cluster, users, shared, hosts, files: Files::default(), plan, random, is_on: false };
     life.cluster.until_whole(&life.users[0]).await?;
+    Files::create_bucket(life.client()).await?;
+    life.cluster.snapshot(life.plan.victim)?;
     Box::pin(life.write_file()).await?;
     life.switch(true).await?;
     Box::pin(life.write_file()).await?;
@@ -117,15 +116,18 @@ impl CodedLife {
 
     /// Reads while faults come and go. A read may fail, but must not return wrong bytes. Ends with all nodes running.
     async fn work_with_faults(&mut self) -> Verdict {
-        let CodedLife { cluster, users, shared, files, random, .. } = self;
-        let mut reads = random.fork();
+        let CodedLife { cluster, users, shared, files, plan, random, .. } = self;
+        let (mut reads, mut has_destroyed) = (random.fork(), false);
+        // The faults that bring back an older disk restore these states.
+        for victim in plan.metadata_victim.into_iter().chain(random.chance(500_000).then_some(plan.victim)) {
+            cluster.snapshot(victim)?;
+        }
         let inject = async {
             for _ in 0..random.within(0..=3) {
                 watch(cluster, shared, Duration::from_millis(random.within(0..=20_000))).await?;
-                let nodes = cluster.cluster.names();
-                cluster
-                    .inject(Fault::new(FAULTS[random.index(FAULTS.len())], nodes[random.index(nodes.len())]))
-                    .await?;
+                let fault = plan.fault(random);
+                has_destroyed |= fault.kind.destroys_data();
+                cluster.inject(fault).await?;
                 if random.chance(600_000) {
                     watch(cluster, shared, Duration::from_millis(random.within(0..=45_000))).await?;
                     cluster.recover_all().await?;
@@ -139,7 +141,14 @@ impl CodedLife {
             ended = inject => ended?,
             failed = Box::pin(files.read_ranges(users[0].client(), shared, &mut reads)) => failed?,
         }
-        cluster.until_whole(&users[0]).await.map(drop)
+        cluster.until_whole(&users[0]).await?;
+        if has_destroyed {
+            // The operator may destroy two further disks next, so all damage has to be found and repaired first.
+            self.verify(u64::MAX).await?;
+            self.watch(Duration::from_secs(10)).await?;
+            self.cluster.until_whole(&self.users[0]).await?;
+        }
+        Ok(())
     }
 
     /// Waits until each group is as the settings want it. Then checks the parity, and the spread without any excuse.

@@ -70,6 +70,13 @@ pub struct RunPlan {
 }
 
 impl RunPlan {
+    /// Draws a plan for a given cluster. Only one disk of it may lose data.
+    pub fn draw_for(shape: ClusterShape, random: &mut Random) -> RunPlan {
+        let plan = RunPlan { shape, nodes_per_host: 1, ..RunPlan::draw(random) };
+        let metadata_victim = (shape.metadata > 1).then(|| plan.metadata_node(random));
+        RunPlan { victim: plan.storage_node(random), metadata_victim, ..plan }
+    }
+
     pub fn draw(random: &mut Random) -> RunPlan {
         let metadata = if random.chance(850_000) { 3 } else { 1 };
         let storage = random.within(3..=6);
@@ -170,7 +177,8 @@ impl RunPlan {
         all.filter(move |other| *other != node && host(*other) == host(node))
     }
 
-    fn fault(&self, random: &mut Random) -> Fault {
+    /// Draws one fault.
+    pub fn fault(&self, random: &mut Random) -> Fault {
         let total: u64 = self.kinds.iter().map(|(_, weight)| weight).sum();
         let mut draw = random.within(1..=total);
         let mut kind = self.kinds[0].0;

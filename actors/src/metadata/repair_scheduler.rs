@@ -22,6 +22,7 @@ use crate::metadata::event_log::EventLog;
 use crate::runtime::seat::{AskError, Seat};
 use announcer::Announcer;
 use dfs_core::checksum::Digest;
+use dfs_core::health::Problem;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
@@ -96,7 +97,7 @@ pub enum RepairMessage {
     /// chunks again.
     Recorded(NodeId, Vec<Receipt>),
     /// Reply with the progress of repair, and with the spread of chunks over these hosts.
-    Summary(HostLayout, RpcReplyPort<(RepairSummary, SpreadSummary)>),
+    Summary(HostLayout, RpcReplyPort<(RepairSummary, SpreadSummary, Vec<Problem>)>),
     /// Reply with the blobs that lack the most copies.
     Degraded(RpcReplyPort<DegradedBlobs>),
     /// Reply with an explanation of the chunk in these groups that is in the worst state. Only a leader replies.
@@ -172,8 +173,8 @@ impl RepairHandle {
         self.seat.ask(|alive| RepairMessage::Alive(node, alive), deadline).await
     }
 
-    /// Returns the progress of repair, and the spread of chunks over the hosts of `layout`. The summary is empty if
-    /// this metadata node is not the leader.
+    /// Returns the progress of repair, the spread of chunks over the hosts of `layout`, and the problems of erasure coding. All are
+    /// empty if this metadata node is not the leader.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
@@ -181,7 +182,7 @@ impl RepairHandle {
         &self,
         layout: HostLayout,
         deadline: Instant,
-    ) -> Result<(RepairSummary, SpreadSummary), AskError> {
+    ) -> Result<(RepairSummary, SpreadSummary, Vec<Problem>), AskError> {
         self.seat.ask(|port| RepairMessage::Summary(layout, port), deadline).await
     }
 
@@ -448,10 +449,12 @@ impl RepairState {
             progress.bytes_made += made.unwrap_or(0);
             let was_ordered = receipt.mark != OrderMark::NONE;
             progress.orders_failed += u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
+            let group = (receipt.chunk.blob.number, receipt.chunk.index.group().data());
             if receipt.outcome == OrderOutcome::Disagrees {
+                progress.converter.handle_disagreement(group, node);
                 tracing::error!(%node, chunk = %receipt.chunk, "a node has computed other bytes for a member of a stripe; check its memory");
             }
-            progress.backlog.hurry((receipt.chunk.blob.number, receipt.chunk.index.group().data()), now);
+            progress.backlog.hurry(group, now);
         }
         self.read(me);
     }
@@ -568,8 +571,10 @@ impl Actor for RepairScheduler {
                 state.advance_coding(&me);
             }
             RepairMessage::Summary(layout, port) => {
-                let RepairProgress { agenda, backlog, .. } = &state.progress;
-                let _ = port.send((state.summary(), agenda.spread(&layout, backlog)));
+                let RepairProgress { agenda, backlog, converter, seen, .. } = &state.progress;
+                let coding =
+                    if seen.as_ref().is_some_and(|seen| seen.listened) { converter.problems() } else { Vec::new() };
+                let _ = port.send((state.summary(), agenda.spread(&layout, backlog), coding));
             }
             RepairMessage::Degraded(blobs) => drop(blobs.send(state.degraded_blobs())),
             RepairMessage::Explain(groups, port) => state.explain(&groups, port),

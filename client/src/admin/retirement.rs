@@ -5,7 +5,7 @@ use crate::error::{ClientError, Subject};
 use crate::failure::{Failure, FailureKind};
 use crate::joining::Joining;
 use dfs_core::capacity::{self, NodeSpace};
-use dfs_core::erasure::SpreadShortage;
+use dfs_core::erasure::{MEMBERS, SpreadLimit, SpreadShortage};
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -79,23 +79,35 @@ impl Admin {
         check_left(settings.replication, quorum, &domains(others), mode).map_err(ClientError::Refused)
     }
 
-    /// Checks that the other storage nodes have room for the chunks of those of `nodes` that are not draining yet.
+    /// Checks that the other storage nodes can have whole stripes, if there are any. Otherwise a drain of `nodes` would never end.
     ///
     /// # Errors
-    /// They have not, or the cluster cannot be asked.
-    pub async fn check_room(&self, nodes: &[NodeId]) -> Result<(), Failure> {
-        let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
-        let space = |info: &StorageNodeInfo| {
-            Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
-        };
-        let staying = all.iter().filter(|info| info.mode.stays());
-        let others = staying.clone().filter(|info| !nodes.contains(&info.address.node));
-        if let Some(shortage) = SpreadShortage::of(&Vec::from_iter(others.map(|info| info.location.domains())))
+    /// They cannot, or the cluster cannot be asked.
+    pub async fn check_stripes_fit(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+        let all = self.nodes().await?.storage;
+        let others = all.iter().filter(|info| info.mode.stays() && !nodes.contains(&info.address.node));
+        let others = Vec::from_iter(others.map(|info| info.location.domains()));
+        if SpreadLimit::of(others.iter().copied()).members_on(others.iter().copied()) < MEMBERS
+            && let Some(shortage) = SpreadShortage::of(&others)
             && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
         {
             return Err(Failure::new(FailureKind::Refused, format!("the coded data would not fit: {shortage}"))
                 .hint("add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for the copies"));
         }
+        Ok(())
+    }
+
+    /// Checks that the other storage nodes have room for the chunks of those of `nodes` that are not draining yet.
+    ///
+    /// # Errors
+    /// They have not, or the cluster cannot be asked.
+    pub async fn check_room(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+        self.check_stripes_fit(nodes).await?;
+        let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
+        let space = |info: &StorageNodeInfo| {
+            Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
+        };
+        let staying = all.iter().filter(|info| info.mode.stays());
         let before = staying.filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node));
         let Some(lacking) = capacity::lacking_room(before.filter_map(space).collect(), nodes, replication) else {
             return Ok(());

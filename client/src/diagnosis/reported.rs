@@ -276,6 +276,14 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes, summary)),
             about_first(nodes, summary, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
         ),
+        Reported::ParityDisputed(nodes) => (
+            format!("{} computed different bytes for the same stripe in the last day; none of them were stored", storage_names(nodes, summary)),
+            advise("test the memory of these hosts; if one is named again and again, drain it").run("drain --help"),
+        ),
+        Reported::CodingHeldBack(obstacle) => (
+            format!("erasure coding converts no data: {obstacle}"),
+            advise("see what waits").run("erasure status"),
+        ),
         Reported::UpgradeNotFinalized(level) => (
             format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
             advise("finalize the upgrade when all nodes have the new release; see which do").run("upgrade status"),

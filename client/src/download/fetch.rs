@@ -157,9 +157,14 @@ async fn race_once(
                 let reading = async move {
                     let begun = client.world.scope.stopwatch();
                     let read = match location.stripe.as_ref().filter(|_| replica.0 == STRIPE) {
-                        Some(stripe) => Box::pin(decode_part(client, (target, location.checksum), stripe, &progress))
-                            .await
-                            .map(|bytes| (bytes, None)),
+                        Some(stripe) => Box::pin(decode_part(
+                            client,
+                            (target, location.checksum),
+                            stripe,
+                            (&progress, patience.stall),
+                        ))
+                        .await
+                        .map(|bytes| (bytes, None)),
                         None => read_replica(client, target, location, replica, progress)
                             .await
                             .map(|(bytes, it)| (bytes, Some(it))),
@@ -266,7 +271,7 @@ pub(super) fn is_fault_of_node(failure: &TransferFailure) -> bool {
 }
 
 /// True if a retry would fail in the same way.
-fn is_lasting(failure: &TransferFailure) -> bool {
+pub(super) fn is_lasting(failure: &TransferFailure) -> bool {
     match failure {
         // The next location has a new token.
         TransferFailure::Call(error) if error.needs_new_token() => false,

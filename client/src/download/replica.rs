@@ -48,6 +48,10 @@ impl ReadProgress {
         ReadProgress { whole: Some(Arc::clone(whole)), ..ReadProgress::new(whole.stopwatch.clone()) }
     }
 
+    pub(super) fn stopwatch(&self) -> &Stopwatch {
+        &self.stopwatch
+    }
+
     pub(super) fn set_received(&self, bytes: u32) {
         self.received.store(bytes, Ordering::Relaxed);
     }

@@ -2,8 +2,10 @@
 //!
 //! The bytes are checked like those of a replica: against the block digests of the chunk. The parity has these, and they must match the
 //! checksum of the chunk in the metadata. The part is decoded in quarters, so that its inputs take no more memory than it does.
+//!
+//! A stripe without one chunk has a member to spare. That is read too if another one fails or is silent.
 
-use super::fetch::ReadTarget;
+use super::fetch::{ReadTarget, is_fault_of_node, is_lasting};
 use super::locations::{Location, StripeLocation};
 use super::replica::{ReadProgress, read_replica};
 use crate::context::ClientContext;
@@ -11,11 +13,20 @@ use crate::error::TransferFailure;
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::erasure::{self, DATA_MEMBERS, MEMBERS, Stripe};
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, PEER_BACKOFF};
 use dfs_core::range::ChunkSpan;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Maximum number of tries for one span of a member. The connection to a node that has just restarted fails once or twice.
+const TRIES_MAX: u32 = 4;
+
+/// A member of the stripe, with its number.
+type Member<'l> = &'l (usize, Location);
 
 /// One attempt to decode.
 struct Decoding<'d> {
@@ -23,17 +34,19 @@ struct Decoding<'d> {
     target: ReadTarget,
     stripe: Stripe,
     progress: &'d Arc<ReadProgress>,
+    /// The time without progress after which a further member is read.
+    patience: Duration,
 }
 
-/// Decodes the part of `target`, whose chunk has this `checksum`.
+/// Decodes the part of `target`, whose chunk has this `checksum`. A member that is silent for the time `patience` is late.
 pub(super) async fn decode_part(
     client: &ClientContext,
     (target, checksum): (ReadTarget, Digest),
     location: &StripeLocation,
-    progress: &Arc<ReadProgress>,
+    (progress, patience): (&Arc<ReadProgress>, Duration),
 ) -> Result<Bytes, TransferFailure> {
     let (&StripeLocation { stripe, member: wanted, .. }, blocks) = (location, target.blocks());
-    let decoding = Decoding { client, target, stripe, progress };
+    let decoding = Decoding { client, target, stripe, progress, patience };
     let (mut members, end) = (Vec::from_iter(&location.others), blocks.offset + blocks.length);
     let step = blocks.length.div_ceil(DATA_MEMBERS as u32).next_multiple_of(BLOCK_BYTES);
     let (mut decoded, mut sums) = (BytesMut::with_capacity(blocks.length as usize), None);
@@ -61,71 +74,98 @@ pub(super) async fn decode_part(
 }
 
 impl Decoding<'_> {
-    /// Reads a span of as many members as are needed. Removes those from `members` that fail.
+    /// Reads a span of as many members as are needed. Moves those to the front of `members` that have delivered it.
     async fn read_inputs(
         &self,
-        members: &mut Vec<&(usize, Location)>,
+        members: &mut [Member<'_>],
         span: Range<u32>,
     ) -> Result<[Option<Bytes>; MEMBERS], TransferFailure> {
-        let mut waiting = members.clone().into_iter();
-        let mut running = FuturesUnordered::new();
-        for (member, location) in waiting.by_ref().take(self.stripe.members_needed()) {
-            running.push(self.read_input(*member, location, span.clone()));
-        }
-        let mut inputs: [Option<Bytes>; MEMBERS] = Default::default();
-        while let Some((member, outcome)) = running.next().await {
-            match outcome {
-                Ok(bytes) => inputs[member] = Some(bytes),
-                Err(failure) => {
-                    members.retain(|(other, _)| *other != member);
-                    let (member, location) = waiting.next().ok_or(failure)?;
-                    running.push(self.read_input(*member, location, span.clone()));
-                }
-            }
-        }
+        let of_member = |member| span.start..span.end.min(self.stripe.coded_length(member));
+        let inputs = self.read_some(members, self.stripe.members_needed(), of_member).await?;
+        members.sort_by_key(|(member, _)| inputs[*member].is_none());
         Ok(inputs)
-    }
-
-    /// Reads what a member has of a span, which may be nothing. Returns the member too.
-    async fn read_input(
-        &self,
-        member: usize,
-        location: &Location,
-        span: Range<u32>,
-    ) -> (usize, Result<Bytes, TransferFailure>) {
-        let span = span.start..span.end.min(self.stripe.coded_length(member));
-        (member, if span.is_empty() { Ok(Bytes::new()) } else { self.read(member, location, span).await })
     }
 
     /// Reads the block digests of the wanted chunk from the end of a parity chunk.
     async fn read_sums(&self, location: &StripeLocation, checksum: Digest) -> Result<ChunkSums, TransferFailure> {
+        let parity = Vec::from_iter(location.others.iter().filter(|(member, _)| *member >= DATA_MEMBERS));
+        let found = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.member)).await?;
+        let digests = found.iter().flatten().flat_map(|bytes| bytes.as_chunks().0).copied().map(Digest).collect();
+        let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
+        if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) }
+    }
+
+    /// Reads the spans of `needed` of these members, and prefers the first ones. Returns the bytes by the numbers of the members.
+    async fn read_some(
+        &self,
+        members: &[Member<'_>],
+        needed: usize,
+        span: impl Fn(usize) -> Range<u32>,
+    ) -> Result<[Option<Bytes>; MEMBERS], TransferFailure> {
+        let mut waiting = VecDeque::from_iter(members.iter().map(|member| (*member, 0)));
+        let (mut reads, mut running) = (FuturesUnordered::new(), BTreeMap::<usize, Arc<ReadProgress>>::new());
+        let (mut found, mut missing) = (<[Option<Bytes>; MEMBERS]>::default(), needed);
+        let (stopwatch, mut failure) = (self.progress.stopwatch(), TransferFailure::NoAddress);
+        while missing > 0 {
+            if running.len() + waiting.len() < missing {
+                return Err(failure);
+            }
+            let (now, late_at) = (stopwatch.now(), running.values().map(|read| read.last() + self.patience));
+            let in_time = Vec::from_iter(late_at.filter(|late_at| *late_at > now));
+            if in_time.len() < missing
+                && let Some((member, tries)) = waiting.pop_front()
+            {
+                let (progress, span) = (Arc::new(ReadProgress::part_of(self.progress)), span(member.0));
+                running.insert(member.0, Arc::clone(&progress));
+                reads.push(async move {
+                    if tries > 0 {
+                        sleep(PEER_BACKOFF.after(tries, self.client.world.entropy.number())).await;
+                    }
+                    (member, tries + 1, self.read(member, span, progress).await)
+                });
+                continue;
+            }
+            let next_check = in_time.into_iter().min().filter(|_| !waiting.is_empty());
+            let (member, tries, outcome) = tokio::select! {
+                biased;
+                Some(ended) = reads.next() => ended,
+                () = stopwatch.sleep_until(next_check.unwrap_or(now)), if next_check.is_some() => continue,
+            };
+            running.remove(&member.0);
+            match outcome {
+                Ok(bytes) => (found[member.0], missing) = (Some(bytes), missing - 1),
+                Err(error) => {
+                    waiting.extend((tries < TRIES_MAX && !is_lasting(&error)).then_some((member, tries)));
+                    failure = error;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads a span of one member from the first of its holders that delivers it. The span is empty past the end of the member.
+    async fn read(
+        &self,
+        (member, location): Member<'_>,
+        span: Range<u32>,
+        progress: Arc<ReadProgress>,
+    ) -> Result<Bytes, TransferFailure> {
+        if span.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let index = location.chunk.index;
+        let part = ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
+        let target = ReadTarget { index, chunk_length: self.stripe.length(*member), part, ..self.target };
         let mut failure = TransferFailure::NoAddress;
-        for (member, parity) in location.others.iter().filter(|(member, _)| *member >= DATA_MEMBERS) {
-            match self.read(*member, parity, self.stripe.digests_of(location.member)).await {
-                Ok(bytes) => {
-                    let digests = bytes.as_chunks().0.iter().copied().map(Digest).collect();
-                    let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
-                    return if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) };
+        for replica in &location.replicas {
+            match Box::pin(read_replica(self.client, target, location, *replica, Arc::clone(&progress))).await {
+                Ok((bytes, _)) => {
+                    self.client.peer_health.record_response(replica.0);
+                    return Ok(bytes);
                 }
                 Err(error) => failure = error,
             }
-        }
-        Err(failure)
-    }
-
-    /// Reads a span of one member from the first of its holders that delivers it.
-    async fn read(&self, member: usize, location: &Location, span: Range<u32>) -> Result<Bytes, TransferFailure> {
-        let index = location.chunk.index;
-        let part = ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
-        let target = ReadTarget { index, chunk_length: self.stripe.length(member), part, ..self.target };
-        let mut failure = TransferFailure::NoAddress;
-        for replica in &location.replicas {
-            let progress = Arc::new(ReadProgress::part_of(self.progress));
-            match Box::pin(read_replica(self.client, target, location, *replica, progress)).await {
-                Ok((bytes, _)) => return Ok(bytes),
-                Err(error) => failure = error,
-            }
-            if super::fetch::is_fault_of_node(&failure) {
+            if is_fault_of_node(&failure) {
                 self.client.peer_health.record_failure(replica.0);
             }
         }

@@ -1,7 +1,7 @@
 //! The report about erasure coding.
 
 use super::moment::span;
-use dfs_core::erasure::{CodingTotals, MEMBERS, Margin, SpreadLimit, SpreadShortage, Unsuitable};
+use dfs_core::erasure::{CodingObstacle, CodingTotals, MEMBERS, Margin, SpreadLimit, SpreadShortage, Unsuitable};
 use dfs_core::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
@@ -38,7 +38,7 @@ pub struct ErasureReport {
     pub eta_ms: Option<u64>,
     /// The clients of 0.1.0 that were seen in the last week.
     pub old_clients: Vec<String>,
-    /// How often two hosts have computed different bytes for a stripe. The log of the leader names the nodes.
+    /// How often two hosts have computed different bytes for a stripe. `status` names the nodes for a day.
     pub disagreements: u64,
 }
 
@@ -95,9 +95,14 @@ pub fn coding_line(totals: CodingTotals) -> String {
 }
 
 impl ErasureReport {
-    /// Describes a cluster with these settings and storage nodes.
+    /// Describes a cluster with these settings and storage nodes. `obstacle` is what its leader reports.
     #[must_use]
-    pub fn new(survey: &CodingSurvey, settings: &ClusterSettings, nodes: &[StorageNodeInfo]) -> ErasureReport {
+    pub fn new(
+        survey: &CodingSurvey,
+        settings: &ClusterSettings,
+        nodes: &[StorageNodeInfo],
+        obstacle: Option<CodingObstacle>,
+    ) -> ErasureReport {
         let old_clients = Vec::from_iter(survey.old_clients.iter().map(|(name, _)| name.clone()));
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
@@ -105,7 +110,7 @@ impl ErasureReport {
                 "clients of 0.1.0 cannot decode, and these were seen in the last week: {}",
                 old_clients.join(", ")
             )),
-            None => (settings.rebalance_mib_per_s == 0).then(|| "the setting rebalance_mib_per_s is 0".to_owned()),
+            None => obstacle.map(|obstacle| obstacle.to_string()),
         };
         let unsuitable =
             survey.unsuitable_bytes.iter().map(|(reason, bytes): (&Unsuitable, _)| (reason.to_string(), *bytes));

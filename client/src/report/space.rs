@@ -64,7 +64,8 @@ fn empty(name: &NameBytes, kind: KeeperKind) -> KeeperUsageReport {
 /// The output of `df`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct SpaceReport {
-    /// The space for files with the default number of copies.
+    /// The space for files with the default number of copies. With erasure coding, further files are expected to save as much as the
+    /// stored ones.
     pub usable: SpaceFigures,
     /// The file systems of the storage nodes that are alive.
     pub disks: SpaceFigures,
@@ -78,6 +79,8 @@ pub struct SpaceReport {
     pub restorable_bytes: u64,
     /// The size of what nothing but snapshots keeps.
     pub snapshot_bytes: u64,
+    /// The size of the data that is erasure coded.
+    pub coded_bytes: u64,
     /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
     pub keepers: Option<Vec<KeeperUsageReport>>,
 }
@@ -88,7 +91,9 @@ impl SpaceReport {
     pub fn contents(&self) -> String {
         let (files, bytes) = (count(self.files, "file", "files"), ByteCount(self.file_bytes));
         let kept = (self.snapshot_bytes > 0).then(|| format!("; snapshots keep {}", ByteCount(self.snapshot_bytes)));
-        format!("{files} ({bytes}); {} can be undeleted{}", ByteCount(self.restorable_bytes), kept.unwrap_or_default())
+        let coded = (self.coded_bytes > 0).then(|| format!("; {} are erasure coded", ByteCount(self.coded_bytes)));
+        let further = String::from_iter(kept.into_iter().chain(coded));
+        format!("{files} ({bytes}); {} can be undeleted{further}", ByteCount(self.restorable_bytes))
     }
 }
 
@@ -120,6 +125,7 @@ impl From<ClusterSummary> for SpaceReport {
             file_bytes: summary.file_bytes,
             restorable_bytes: summary.restorable_bytes,
             snapshot_bytes: *summary.snapshot_bytes,
+            coded_bytes: summary.coding.map_or(0, |totals| totals.coded_bytes),
             keepers: None,
         }
     }

@@ -9,6 +9,7 @@ use dfs_core::id::ChunkIndex;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::unit::ChunkSize;
 use dfs_transport::world::Scope;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
@@ -30,6 +31,8 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 pub(super) struct Chunker<S> {
     source: S,
+    /// What [`Chunker::find_size`] has read. An empty piece is the end of the source.
+    ahead: VecDeque<Bytes>,
     scope: Scope,
     /// It can change until the first chunk is read.
     pub(super) chunk_size: ChunkSize,
@@ -42,12 +45,25 @@ pub(super) struct Chunker<S> {
 impl<S: Source> Chunker<S> {
     /// Creates a chunker that reads `source` as far ahead as the memory in `budget` allows.
     pub(super) fn new(source: S, scope: Scope, chunk_size: ChunkSize, budget: MemoryBudget) -> Chunker<S> {
-        Chunker { said: source.size(), source, scope, chunk_size, budget, next: 0, given: 0 }
+        Chunker { said: source.size(), source, ahead: VecDeque::new(), scope, chunk_size, budget, next: 0, given: 0 }
     }
 
     /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
     pub(super) fn given(&self) -> u64 {
         self.given
+    }
+
+    /// Returns the size of the source, unless it has more than `most` bytes. Keeps so many in memory, outside of the budget. To be called
+    /// before the first chunk is read.
+    pub(super) async fn find_size(&mut self, most: u64) -> Result<Option<u64>, ClientError> {
+        let mut size: u64 = self.ahead.iter().map(|piece| piece.len() as u64).sum();
+        while size <= most && !self.ahead.back().is_some_and(Bytes::is_empty) {
+            let wanted = (most + 1 - size).min(self.chunk_size.bytes().into());
+            let piece = self.source.read(wanted as usize).await.map_err(ClientError::of_source)?;
+            size += piece.len() as u64;
+            self.ahead.push_back(piece);
+        }
+        Ok((size <= most).then_some(size))
     }
 
     /// Returns the index of the next chunk. Fails if the file has too many chunks.
@@ -87,7 +103,11 @@ impl<S: Source> Chunker<S> {
         let mut pieces = Vec::new();
         let mut missing = wanted;
         while missing > 0 {
-            let piece = self.source.read(missing).await.map_err(ClientError::of_source)?;
+            let piece = match self.ahead.front_mut() {
+                None => self.source.read(missing).await.map_err(ClientError::of_source)?,
+                Some(piece) if piece.is_empty() || piece.len() > missing => piece.split_to(missing.min(piece.len())),
+                Some(_) => self.ahead.pop_front().unwrap_or_default(),
+            };
             if piece.is_empty() {
                 break;
             }
@@ -128,6 +148,7 @@ mod tests {
             let source = PipeSource::new(&world.scope, Cursor::new(content.clone()));
             let mut chunker =
                 Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
+            assert_eq!(chunker.find_size(CHUNK as u64).await.unwrap(), (length <= CHUNK).then_some(length as u64));
             let mut all = Vec::new();
             while let Some(chunk) = chunker.next().await.unwrap() {
                 let bytes = chunk.pieces.concat();

@@ -78,6 +78,8 @@ problem_kinds! {
     StorageNodesDraining   "storage_nodes_draining"    Notice      Leader;
     StorageNodesSlow       "storage_nodes_slow"        Notice      Leader;
     StorageDiskErrors      "storage_disk_errors"       Notice      Leader;
+    ParityDisputed         "parity_disputed"           Notice      Leader;
+    CodingHeldBack         "coding_held_back"          Notice      Leader;
     GatewaysDown           "gateways_down"             Notice      Leader;
     UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
     NodeOverloaded         "node_overloaded"           Notice      Alarm;

@@ -10,14 +10,17 @@ use super::{
     ParityFacts, ScanCursor, ScanRange,
 };
 use crate::checksum::Digest;
-use crate::erasure::{CodingStage, CodingTotals, GroupShape, MEMBERS, SpreadShortage, Stripe, parity_epoch};
+use crate::erasure::{
+    CodingObstacle, CodingStage, CodingTotals, GroupShape, MEMBERS, SpreadShortage, Stripe, parity_epoch,
+};
+use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
-use crate::limit::{CODING_STEPS_MAX, ENCODINGS_PER_NODE_MAX};
+use crate::limit::{CODING_STEPS_MAX, ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX};
 use crate::meta::{AdvanceCoding, CodingStep};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use crate::wire::membership::OrderTask;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Minimum pause between two searches.
@@ -32,6 +35,8 @@ const MARKS_MAX: usize = 256;
 const MARKS_PER_AGE: u64 = 64;
 /// Maximum number of steps that wait for a log entry. Further ones are found again.
 const STEPS_MAX: usize = 16 * CODING_STEPS_MAX;
+/// How long a node is reported after it has disagreed with another one.
+const DISPUTE_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What the metadata says about erasure coding at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +49,8 @@ pub struct CodingProgress {
     pub next_blob: BlobNumber,
     /// The groups with parity.
     pub totals: CodingTotals,
+    /// True if its settings have erasure coding on.
+    pub is_coding: bool,
     /// See [`may_code`](crate::meta::may_code).
     pub may_code: bool,
 }
@@ -64,6 +71,8 @@ pub struct Converter {
     marks: VecDeque<CodingProgress>,
     /// A backup of the metadata has all parity with a lower epoch.
     backed_up_before: Option<Epoch>,
+    /// The highest epoch of parity that was seen while it was being built.
+    newest_parity: Option<Epoch>,
     /// True if the nodes that stay in the cluster can have a stripe.
     has_disks: bool,
     /// True if those that have room now can.
@@ -72,6 +81,11 @@ pub struct Converter {
     next_search: Duration,
     pages_left: u32,
     steps: BTreeMap<GroupId, CodingStep>,
+    /// The nodes that have disagreed, each with the time at which it last did.
+    disputants: BTreeMap<NodeId, Duration>,
+    /// The groups that they have disagreed on, until their encoders are known.
+    disputed: BTreeSet<GroupId>,
+    now: Duration,
 }
 
 impl Converter {
@@ -88,7 +102,8 @@ impl Converter {
             self.has_disks = SpreadShortage::of(&Vec::from_iter(staying)).is_none();
             self.has_room = self.has_disks && least_limit(nodes).members_on(with_room(nodes)) == MEMBERS;
         }
-        self.pages_left = PAGES_MAX;
+        (self.pages_left, self.now) = (PAGES_MAX, now);
+        self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
         let has_work = if settings.is_coding() { self.may_begin() } else { self.latest.totals.coded_bytes > 0 };
         if !has_work || settings.rebalance_mib_per_s == 0 {
             self.search = None;
@@ -117,10 +132,35 @@ impl Converter {
         self.settings.is_coding() || self.latest.totals.has_parity()
     }
 
-    /// Returns true if parity is being built, so that backups should come sooner.
+    /// Returns true if parity waits for a backup, so that the next one should come sooner.
     #[must_use]
     pub fn awaits_backup(&self) -> bool {
-        self.latest.may_code && self.latest.totals.building_bytes > 0
+        self.latest.may_code && self.latest.totals.building_bytes > 0 && self.newest_parity >= self.backed_up_before
+    }
+
+    /// Returns what keeps data from being converted, and who has disagreed.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Problem> {
+        let is_on = self.settings.is_coding() && self.latest.is_coding;
+        let has_work = is_on || !self.settings.is_coding() && self.latest.totals.coded_bytes > 0;
+        let obstacles = [
+            (CodingObstacle::Disks, is_on && !self.has_disks),
+            (CodingObstacle::OldClients, is_on && !self.latest.may_code),
+            (CodingObstacle::NoBudget, has_work && self.settings.rebalance_mib_per_s == 0),
+            (CodingObstacle::Room, is_on && !self.has_room),
+        ];
+        let held_back = obstacles.into_iter().find(|(_, holds)| *holds).map(|(it, _)| Problem::CodingHeldBack(it));
+        let nodes = Vec::from_iter(self.disputants.keys().copied().take(TROUBLED_NODES_MAX));
+        held_back.into_iter().chain((!nodes.is_empty()).then_some(Problem::ParityDisputed(nodes))).collect()
+    }
+
+    /// Takes in that a node has computed other bytes for a member of a group than the metadata records.
+    pub fn handle_disagreement(&mut self, group: GroupId, node: NodeId) {
+        self.disputants.insert(node, self.now);
+        self.disputed.insert(group);
+        if self.disputed.len() > STEPS_MAX {
+            self.disputed.pop_first();
+        }
     }
 
     /// Returns the groups to read for [`Converter::plan`], or `None` if it is not the time.
@@ -188,6 +228,13 @@ impl Converter {
     /// Finds out whether a group that is changing can take its next step.
     pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
         let Some(CodingFacts { coding, stripes, .. }) = group.coding().filter(|_| group.is_stored()) else { return };
+        // Until a second host has agreed with the encoder, either of the two may be wrong.
+        if self.disputed.remove(&(group.blob, group.group)) && !coding.is_agreed() {
+            self.disputants.insert(coding.encoder, self.now);
+        }
+        if coding.stage == CodingStage::Building {
+            self.newest_parity = self.newest_parity.max(Some(coding.epoch));
+        }
         let is_spread = |stripe: &StripeFacts| strictest_limit(nodes).is_met(&stripe.verified_holders(nodes));
         let has_left = |stripe: &StripeFacts| {
             stripe.has_copies(group.replication, nodes, |copy| copy.verified)

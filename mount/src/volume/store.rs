@@ -8,7 +8,7 @@ use crate::part_source::{BaseReader, PartSource};
 use crate::state::{InodeState, Life, Naming, StoreProgress};
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
-use dfs_core::erasure::fitting_chunk_size;
+use dfs_core::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
 use dfs_core::id::RequestId;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use dfs_core::merge::uploaded_bytes;
@@ -30,13 +30,10 @@ pub struct UploadStream {
     has_small_chunks: Arc<AtomicBool>,
 }
 
-/// While erasure coding is on, a stream has small chunks up to this offset. So a short file has enough chunks to fill its stripes.
-const SMALL_CHUNKS_END: u64 = 32 << 20;
-
 impl UploadStream {
     /// Returns true if a write at `offset` should go to a new stream, with chunks of the usual size.
     pub(super) fn ends_before(&self, offset: u64) -> bool {
-        offset >= SMALL_CHUNKS_END && self.has_small_chunks.load(Ordering::Relaxed)
+        offset >= SHORT_STREAM_BYTES && self.has_small_chunks.load(Ordering::Relaxed)
     }
 }
 
@@ -146,7 +143,7 @@ impl Volume {
             |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(chunks_in_memory(parallel) as u32).ok();
         let (parallel, permit) = PARALLEL_IN_ORDER.into_iter().find_map(|it| Some((it, reserve(it)?)))?;
         let (writes, received) = mpsc::channel(4);
-        let (is_near_start, has_small_chunks) = (run.start < SMALL_CHUNKS_END / 2, Arc::<AtomicBool>::default());
+        let (is_near_start, has_small_chunks) = (run.start < SHORT_STREAM_BYTES / 2, Arc::<AtomicBool>::default());
         let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
         state.pending.dirty.stream();
         let (volume, inode, is_small) = (Arc::clone(self), Arc::clone(inode), Arc::clone(&has_small_chunks));

@@ -11,6 +11,7 @@ use dfs_core::id::{BlobNumber, ChunkIndex};
 use dfs_core::range::{ByteRange, FileSpan};
 use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::{BucketChange, CreateBucket, Versioning};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -20,10 +21,15 @@ const READS: &str = "coded-files-are-readable";
 /// Name of the promise that stored parity is what the formula says.
 const HAS_FORMULA: &str = "parity-equals-formula";
 
+/// The bucket that keeps older versions.
+pub const VERSIONED: &str = "versioned";
+
 /// A file that must exist.
 #[derive(Clone)]
 pub struct File {
     pub info: FileInfo,
+    /// False if only a snapshot or an older version keeps it.
+    pub has_name: bool,
     bytes: Vec<u8>,
     /// The checksums of its parity chunks, by the formula.
     parity: BTreeMap<ChunkIndex, Digest>,
@@ -34,15 +40,31 @@ pub struct File {
 pub struct Files(pub Vec<File>);
 
 impl Files {
+    /// Creates the bucket [`VERSIONED`].
+    pub async fn create_bucket(client: &Client) -> Verdict {
+        client.users().add(VERSIONED, None).await?;
+        let (name, owner, acl) = (VERSIONED.parse()?, Some(VERSIONED.to_owned()), Default::default());
+        let bucket =
+            client.buckets().create(&CreateBucket { name, owner, adopts: false, has_locking: false, acl }).await?;
+        client.buckets().change(bucket.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        Ok(())
+    }
+
     /// Uploads a file that is large enough to be coded. Without a chunk size, it is one stripe while coding is on.
     pub async fn add(&mut self, client: &Client, random: &mut Random) -> Verdict {
         let (seed, length) = (random.number(), random.within((1 << 20) + 1..=1_400_000));
         let chunk_size = ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
-        let (mut bytes, name) = (vec![0; length as usize], FileName::new(format!("files/{seed}"))?);
+        let directory = [VERSIONED, "files"][random.index(2)];
+        let (mut bytes, name) = (vec![0; length as usize], FileName::new(format!("{directory}/{seed}"))?);
         Content::new(seed, length).fill(0, &mut bytes);
         let request = UploadRequest { chunk_size, ..UploadRequest::new(name, FileTime(1)) };
         let info = client.upload(bytes::Bytes::from(bytes.clone()), request).await?;
-        self.0.push(File { parity: parity_by_formula(&bytes, info.chunk_size.bytes() as usize), info, bytes });
+        self.0.push(File {
+            parity: parity_by_formula(&bytes, info.chunk_size.bytes() as usize),
+            info,
+            has_name: true,
+            bytes,
+        });
         Ok(())
     }
 

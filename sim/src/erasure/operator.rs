@@ -19,9 +19,10 @@ const IS_HONEST: &str = "stripes-are-judged-by-margin";
 const GETS_STAND_INS: &str = "lost-hosts-get-stand-ins";
 
 /// What can happen between two periods. Each entry is equally likely.
-const OPERATIONS: [&str; 12] = [
+const OPERATIONS: [&str; 13] = [
     "switch",
     "switch",
+    "write",
     "write",
     "copies",
     "outage",
@@ -68,37 +69,36 @@ impl CodedLife {
         self.files.add(self.users[0].client(), &mut self.random).await
     }
 
-    /// Adds a file. Another one is purged, or stays only in a snapshot.
+    /// Adds a file. Another one is deleted, and then stays as an older version, in a snapshot, or not at all.
     async fn replace_file(&mut self) -> Verdict {
         self.write_file().await?;
-        let (tree, old) = (self.users[0].client().tree(), self.files.0.remove(0));
-        if self.random.chance(500_000) {
-            let name = self.random.number().to_string();
-            self.client().snapshots(FileName::new("files").ok()).create(&name).await?;
-            let info = tree
-                .stat(FileName::new(format!(
-                    "files/.snapshots/{name}/{}",
-                    old.info.name.to_string().trim_start_matches("files/")
-                ))?)
-                .await;
-            if let Ok(info) = info {
-                let mut kept = old.clone();
-                kept.info = info;
-                self.files.0.push(kept);
+        let client = self.users[0].client();
+        let place = self.files.0.iter().position(|file| file.has_name).ok_or("no file has a name")?;
+        let mut old = self.files.0.remove(place);
+        let (name, text) = (old.info.name.clone(), old.info.name.to_string());
+        let keeper = match text.strip_prefix("files/") {
+            None => Some("kept-as-version"),
+            Some(last) if self.random.chance(500_000) => {
+                client.snapshots(FileName::new("files").ok()).create(last).await?;
+                old.info = client.tree().stat(FileName::new(format!("files/.snapshots/{last}/{last}"))?).await?;
+                Some("kept-in-snapshot")
             }
-        }
-        if !old.info.name.to_string().contains(".snapshots") {
-            tree.delete(old.info.name, None).await?;
+            Some(_) => None,
+        };
+        client.tree().delete(name, None).await?;
+        if let Some(keeper) = keeper {
+            self.shared.tally.operation(keeper, "done");
+            old.has_name = false;
+            self.files.0.push(old);
         }
         Ok(())
     }
 
     /// Gives a file three or four copies. With four, it leaves its stripes.
     async fn change_copies(&mut self) -> Verdict {
-        let (name, copies) =
-            (self.files.0[self.random.index(self.files.0.len())].info.name.clone(), self.random.within(3..=4) as u8);
-        if !name.to_string().contains(".snapshots") {
-            self.client().tree().set_replication(name, Some(copies)).await?;
+        let (file, copies) = (&self.files.0[self.random.index(self.files.0.len())], self.random.within(3..=4) as u8);
+        if file.has_name {
+            self.client().tree().set_replication(file.info.name.clone(), Some(copies)).await?;
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl CodedLife {
         self.verify(0).await
     }
 
-    async fn verify(&self, damaged_max: u64) -> Verdict {
+    pub(super) async fn verify(&self, damaged_max: u64) -> Verdict {
         let results = Verification::default();
         for file in &self.files.0 {
             self.client().verify(&file.info, &results).await?;

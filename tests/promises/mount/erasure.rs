@@ -1,11 +1,13 @@
 //! Erasure coding on three hosts with two disks each, through all three doors.
 
 use super::{Mounted, is_skipped};
-use crate::cluster::{Cluster, TIMEOUT, bytes, wait_until, wait_within};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until, wait_within};
 use crate::s3::S3;
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::Arc;
 
 const BUCKET: &str = "coded";
@@ -33,11 +35,20 @@ impl CodedCluster {
         let settings = ["heartbeat_interval_ms=500ms", "backup_interval_ms=3s"];
         cluster.run(&[&["settings", "set"][..], &settings].concat()).succeeds();
         assert!(cluster.run(&["erasure", "on", "--yes"]).succeeds().stdout.contains("any two disks, or of one host"));
-        let files = vec![("put", bytes(5 << 20, 1)), ("uploaded", bytes(3_000_001, 2)), ("written", bytes(4 << 20, 3))];
+        let files = vec![
+            ("put", bytes(5 << 20, 1)),
+            ("uploaded", bytes(3_000_001, 2)),
+            ("written", bytes(4 << 20, 3)),
+            ("piped", bytes(5_000_000, 4)),
+        ];
         let coded = CodedCluster { s3: S3::of(Arc::new(cluster)), files, has_mounts: !is_skipped(&[]) };
         coded.s3.bucket(BUCKET);
         coded.s3.put(&format!("/{BUCKET}/put")).body(&coded.files[0].1).send().succeeds();
         coded.cluster().put(&format!("{BUCKET}/uploaded"), &coded.files[1].1);
+        let mut upload = coded.cluster().command(&["upload", "-f", "-", "-n", &format!("{BUCKET}/piped")]);
+        let mut upload = upload.stdin(Stdio::piped()).spawn().unwrap();
+        upload.stdin.take().unwrap().write_all(&coded.files[3].1).unwrap();
+        CommandResult::wait(upload).succeeds();
         match coded.mount() {
             Some(mounted) => fs::write(mounted.path("written"), &coded.files[2].1).unwrap(),
             None => coded.cluster().put(&format!("{BUCKET}/written"), &coded.files[2].1),
@@ -122,7 +133,11 @@ impl CodedCluster {
 #[test]
 fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
     let coded = CodedCluster::start();
+    coded.cluster().run(&["drain", "storage-1"]).fails(6, "the coded data would not fit");
+    assert!(coded.cluster().run(&["df"]).succeeds().stdout.contains("are erasure coded"));
     coded.read_without(FIRST_HOST);
+    // The gateway still has connections to the nodes that have just restarted.
+    coded.read_without([3, 5]);
     let destroyed = [3, 6];
     coded.on_each("kill", destroyed);
     destroyed.iter().for_each(|disk| fs::remove_dir_all(coded.cluster().data(&format!("storage-{disk}"))).unwrap());

@@ -175,10 +175,10 @@ impl NamespaceServer {
         let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
         let known = self.raft.storage_nodes();
         let hosts = registered.iter().map(|record| (record.node, known.domains(record.node), record.mode.stays()));
-        let (repair, spread) =
+        let (repair, spread, of_coding) =
             self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &registered, status: &storage };
-        let mut problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?].concat();
+        let mut problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?, of_coding].concat();
         let mirrors = self.worst_mirrors().await?;
         problems.extend(mirrors.iter().filter_map(|it| Some(Problem::MirrorFaulty(it.place.root, it.fault()?))));
         let (capacity_bytes, available_bytes, usable) =

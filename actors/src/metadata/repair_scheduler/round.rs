@@ -78,7 +78,8 @@ fn read(
     let counters = meta::counters(view)?;
     let (time, next_blob, totals) = (counters.time, counters.next_blob, counters.coding);
     let (applied, may_code) = (view.applied()?, meta::may_code(view, time)?);
-    let coding = CodingProgress { time, applied, next_blob, totals: *totals, may_code };
+    let is_coding = meta::cluster(view)?.is_some_and(|(_, settings)| settings.is_coding());
+    let coding = CodingProgress { time, applied, next_blob, totals: *totals, is_coding, may_code };
     // Parity is repaired together with its data.
     places.iter_mut().for_each(|(_, group)| *group = group.data());
     places.sort_unstable();

@@ -95,7 +95,8 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
 }
 
 fn text(report: &SpaceReport) -> String {
-    let for_files = format!("for files ({})", count(report.replication.into(), "copy", "copies"));
+    let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
+    let for_files = format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
     let table = table([(for_files.as_str(), &report.usable), ("on disks", &report.disks)]);
     let keepers = report.keepers.as_ref().map(|sums| format!("\n{}", keepers::table(sums))).unwrap_or_default();
     format!("{table}\n{}\n{keepers}", report.contents())
@@ -117,6 +118,7 @@ mod tests {
             file_bytes: 2048,
             restorable_bytes: 0,
             snapshot_bytes: 4096,
+            coded_bytes: 0,
             keepers: None,
         };
         assert_eq!(

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{ErasureReport, coding_shortage};
+use dfs_core::health::Problem;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::StorageNodeInfo;
@@ -98,7 +99,11 @@ impl ErasureArgs {
 impl Findings {
     async fn of(client: &Client) -> Result<Findings, Failure> {
         let (settings, nodes) = (client.admin().settings().await?, client.admin().nodes().await?.storage);
-        let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes);
+        let obstacle = client.admin().status().await?.problems.into_iter().find_map(|problem| match problem {
+            Problem::CodingHeldBack(obstacle) => Some(obstacle),
+            _ => None,
+        });
+        let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
         Ok(Findings { report, nodes, age: Duration::from_millis(settings.erasure_after_ms) })
     }
 
@@ -134,7 +139,7 @@ impl Findings {
                 "disagreed",
                 match report.disagreements {
                     0 => String::new(),
-                    times => format!("{times} times a node computed other bytes; the log of the leader names it"),
+                    times => format!("{times} times a node computed other bytes; `dfs-cli status` names it for a day"),
                 },
             ),
         ];

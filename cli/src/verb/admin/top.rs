@@ -139,7 +139,7 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
         }
         samples.insert(name, now);
     }
-    let head = labelled([
+    let lines = [
         (
             "files",
             format!(
@@ -155,6 +155,8 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
         ),
         ("balance", words::balance_progress(&summary.repair)),
         ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
-    ]);
+    ];
+    let head =
+        labelled(lines.into_iter().chain(summary.coding.map(|it| ("erasure", dfs_client::report::coding_line(it)))));
     Ok(Reading { head, nodes: rows })
 }

@@ -4,7 +4,8 @@ use super::domains::{join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
 use super::*;
-use crate::erasure::{CodingStage, GroupShape, Margin};
+use crate::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
+use crate::health::Problem;
 use crate::limit::OLD_CLIENT_KEPT_MS;
 use crate::location::Location;
 use crate::repair::{
@@ -126,6 +127,7 @@ impl Leader {
             applied,
             next_blob: counters.next_blob,
             totals: *counters.coding,
+            is_coding: settings.is_coding(),
             may_code,
         });
         self.converter.observe(&nodes, &settings, self.makes_backups.then_some(applied), now);
@@ -162,6 +164,7 @@ impl Leader {
                 return self.converter.handle_encoded((self.blob, group.data()), node, checksums);
             }
             OrderTask::Rebuild { checksum, .. } if checksum != self.computed(node, chunk.index) => {
+                self.converter.handle_disagreement((self.blob, group.data()), node);
                 OrderOutcome::Disagrees
             }
             OrderTask::Rebuild { checksum, .. }
@@ -452,6 +455,53 @@ fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
         leader.run();
         assert_eq!(leader.copies(), 30);
     }
+}
+
+#[test]
+fn whatever_holds_coding_back_is_a_problem() {
+    type Change = fn(&mut Leader);
+    let cases: [(&[&str], Change, _); 5] = [
+        (&THREE_HOSTS, |_| {}, None),
+        (&["a", "a", "a", "b", "b", "c"], |_| {}, Some(CodingObstacle::Disks)),
+        (&THREE_HOSTS, |leader| leader.dead.push(4), Some(CodingObstacle::Room)),
+        (&THREE_HOSTS, |leader| leader.set("rebalance_mib_per_s=0"), Some(CodingObstacle::NoBudget)),
+        (
+            &THREE_HOSTS,
+            |leader| leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap(),
+            Some(CodingObstacle::OldClients),
+        ),
+    ];
+    for (hosts, change, obstacle) in cases {
+        let mut leader = Leader::on(on_hosts(hosts));
+        change(&mut leader);
+        leader.run();
+        assert_eq!(leader.converter.problems(), Vec::from_iter(obstacle.map(Problem::CodingHeldBack)));
+        assert_eq!(leader.stages()[0].is_none(), obstacle.is_some(), "{obstacle:?}");
+    }
+}
+
+#[test]
+fn both_nodes_of_a_disagreement_are_named_for_a_day() {
+    let mut leader = Leader { lying_host: Some("a"), ..Leader::on(on_hosts(&THREE_HOSTS)) };
+    leader.run();
+    let problems = leader.converter.problems();
+    let hosts = problems.iter().flat_map(Problem::storage_nodes).map(|node| THREE_HOSTS[node.0 as usize - 1]);
+    assert!(hosts.clone().any(|host| host == "a") && hosts.clone().any(|host| host != "a"), "{problems:?}");
+    leader.lying_host = None;
+    leader.run();
+    leader.machine.wait(24 * 60 * 60 * 1000);
+    leader.round();
+    assert_eq!((leader.converter.problems(), leader.copies()), (Vec::new(), 30));
+}
+
+#[test]
+fn backups_come_sooner_only_until_one_has_the_parity() {
+    let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
+    leader.run();
+    assert!(leader.converter.awaits_backup());
+    (leader.makes_backups, leader.dead) = (true, vec![4]);
+    leader.run();
+    assert_eq!((leader.stages(), leader.converter.awaits_backup()), (vec![Some(CodingStage::Building); 2], false));
 }
 
 #[test]

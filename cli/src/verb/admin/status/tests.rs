@@ -130,6 +130,8 @@ fn every_command_to_copy_is_valid() {
         Problem::SingleCopies,
         Problem::QuotasNearlyFull(1),
         Problem::SnapshotsLate(1),
+        Problem::CodingHeldBack(dfs_core::erasure::CodingObstacle::Room),
+        Problem::ParityDisputed(vec![node]),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Unconfirmed),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Differs),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Late),

@@ -4,6 +4,7 @@ pub mod access;
 pub mod admin;
 pub mod command_line;
 pub mod completions;
+mod csi;
 pub mod file;
 mod help;
 pub mod lab;
@@ -151,6 +152,8 @@ pub enum Verb {
     Leave(leave::LeaveArgs),
     /// Check this machine and its way to the cluster
     Doctor(doctor::DoctorArgs),
+    /// Provide volumes for Kubernetes
+    Csi(csi::CsiArgs),
     /// Run a local cluster, and name clusters
     Cluster(cluster::ClusterVerbArgs),
     /// Inject faults into a local cluster, and measure its recovery
@@ -229,6 +232,7 @@ impl Verb {
             Verb::SetAddress(arguments) => arguments.run(),
             Verb::Leave(arguments) => arguments.run(),
             Verb::Doctor(arguments) => arguments.run(),
+            Verb::Csi(arguments) => arguments.run(),
             Verb::Cluster(arguments) => arguments.run(),
             Verb::Chaos(arguments) => arguments.run(),
             Verb::Node(arguments) => arguments.run(),

@@ -70,6 +70,9 @@ pub struct MountPoint {
     device: String,
     /// The directory of the file system that is mounted here. It is `/` except for a bind mount.
     root: PathBuf,
+    /// The options of this mount, separated by commas.
+    options: String,
+    source: String,
 }
 
 impl MountPoint {
@@ -92,11 +95,13 @@ impl MountPoint {
         let mut mounts: Vec<MountPoint> = Vec::new();
         for line in fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n') {
             let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
-            let [_, _, device, root, path, ref rest @ ..] = fields[..] else { continue };
+            let [_, _, device, root, path, options, ref rest @ ..] = fields[..] else { continue };
             let (path, device) = (unescape_mount_path(path), String::from_utf8_lossy(device).into_owned());
             mounts.retain(|earlier| earlier.path != path);
-            if rest.windows(2).any(|pair| pair == [&b"-"[..], b"fuse.dfs"]) {
-                mounts.push(MountPoint { path, device, root: unescape_mount_path(root) });
+            if let Some([_, _, source]) = rest.windows(3).find(|fields| fields[..2] == [&b"-"[..], b"fuse.dfs"]) {
+                let (options, source) =
+                    (String::from_utf8_lossy(options).into(), unescape_mount_path(source).to_string_lossy().into());
+                mounts.push(MountPoint { path, device, root: unescape_mount_path(root), options, source });
             }
         }
         mounts
@@ -106,6 +111,30 @@ impl MountPoint {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the directory of the file system that is mounted here. It is `/` except for a bind mount.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Returns [`MountSettings::source`](crate::MountSettings::source). Bind mounts have that of their origin.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// Returns true if the kernel refuses changes here.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.options.split(',').any(|option| option == "ro")
+    }
+
+    /// Returns true if the kernel refuses to start programs here.
+    #[must_use]
+    pub fn refuses_programs(&self) -> bool {
+        self.options.split(',').any(|option| option == "noexec")
     }
 
     /// Asks the mount what it shows at `below`, a relative path that need not exist. Returns `None` if its process has died, or if

@@ -16,6 +16,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"]),
     ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
+    ("dfs-csi", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
     ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
     ("dfs-lab", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes", "dfs-machine", "dfs-transfer"]),
     ("dfs-transfer", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
@@ -28,6 +29,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-mount",
             "dfs-nodes",
             "dfs-dashboard",
+            "dfs-csi",
             "dfs-transfer",
             "dfs-machine",
             "dfs-lab",
@@ -59,6 +61,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-client",
             "dfs-nodes",
             "dfs-cli",
+            "dfs-csi",
             "dfs-formats",
             "dfs-lab",
             "dfs-transfer",
@@ -73,6 +76,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("fjall", &["dfs-engine"]),
     ("fuser", &["dfs-mount"]),
     ("s3s", &["dfs-gateway"]),
+    ("prost", &["dfs-csi"]),
     ("rcgen", &["dfs-transport"]),
     ("bolero", &["dfs-fuzz"]),
     ("clap", &["dfs-cli", "dfs-sim"]),
@@ -169,7 +173,7 @@ fn folders_do_not_use_the_folders_above_them() {
 #[test]
 fn the_libraries_of_the_command_line_do_not_print() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for folder in ["dashboard/src", "lab/src", "machine/src", "transfer/src"] {
+    for folder in ["csi/src", "dashboard/src", "lab/src", "machine/src", "transfer/src"] {
         for text in
             ["print!", "println!", "io::stdout", "io::stderr", " stdout()", " stderr()", "process::exit", "ExitCode"]
         {

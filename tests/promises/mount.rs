@@ -14,6 +14,7 @@ mod certificates;
 mod commands;
 mod copying;
 mod costs;
+mod csi;
 mod doors;
 mod erasure;
 mod faults;

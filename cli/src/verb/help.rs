@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Set up a cluster",
-        &["init", "invite", "join", "serve", "disks", "set-address", "leave", "doctor", "certs", "node"],
+        &["init", "invite", "join", "serve", "disks", "set-address", "leave", "doctor", "certs", "node", "csi"],
     ),
     ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
     ("Shell and manual", &["completions", "man"]),

@@ -102,6 +102,9 @@ pub struct MountArgs {
     /// How long programs wait for the cluster before they get an I/O error
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = moment::parse_span)]
     timeout: Duration,
+    /// The source in the kernel's table of mounts
+    #[arg(long, hide = true)]
+    source_name: Option<String>,
     /// This is the process in the background. It prints a line when the mount is ready
     #[arg(long, hide = true)]
     detached: bool,
@@ -170,11 +173,9 @@ impl MountArgs {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let settings = MountSettings {
             // `mount -a` skips a line whose source is that of a mount, even if the process of the mount has died.
-            source: format!(
-                "{}:/{}",
-                cluster.display(),
-                self.prefix.as_ref().map(ToString::to_string).unwrap_or_default()
-            ),
+            source: self.source_name.clone().unwrap_or_else(|| {
+                format!("{}:/{}", cluster.display(), self.prefix.as_ref().map(ToString::to_string).unwrap_or_default())
+            }),
             prefix: self.prefix.clone(),
             is_read_only: self.read_only,
             allows_others: self.allow_other,

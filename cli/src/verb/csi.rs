@@ -1,0 +1,115 @@
+//! `csi`: the parts of the driver for Kubernetes, and the command that prepares a cluster for them.
+
+mod setup;
+
+use crate::command::runtime;
+use clap::{Args, Subcommand};
+use dfs_client::World;
+use dfs_client::failure::Failure;
+use dfs_csi::{Controller, Mounter, NodePlugin, Secret};
+use dfs_machine::interrupt::Interrupt;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli csi setup k8s/prod | kubectl apply -f -
+  helm install dfs packaging/helm
+
+The chart runs the other three commands. See docs/KUBERNETES.md.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct CsiArgs {
+    #[command(subcommand)]
+    verb: CsiVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum CsiVerb {
+    /// Add the users of the driver, and print its Secrets and a StorageClass
+    Setup(setup::SetupArgs),
+    /// Create, expand, copy and delete volumes
+    #[command(
+        after_help = "Example:\n  dfs-cli csi controller --socket /csi/csi.sock --secret /secret/client.toml --state-dir /state"
+    )]
+    Controller(KeyedPartArgs),
+    /// Run the mounts of this node
+    #[command(
+        after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret /secret/client.toml --state-dir /state"
+    )]
+    Mounter(KeyedPartArgs),
+    /// Serve the kubelet of this node
+    #[command(
+        after_help = "Example:\n  dfs-cli csi node --socket /csi/csi.sock --mounter /csi/mounter.sock --name oak"
+    )]
+    Node {
+        /// Unix socket on which to serve
+        #[arg(long, value_name = "PATH")]
+        socket: PathBuf,
+        /// Unix socket of the mounter
+        #[arg(long, value_name = "PATH")]
+        mounter: PathBuf,
+        /// Name of this node in Kubernetes
+        #[arg(long)]
+        name: String,
+    },
+}
+
+#[derive(Args, Debug)]
+struct KeyedPartArgs {
+    /// Unix socket on which to serve
+    #[arg(long, value_name = "PATH")]
+    socket: PathBuf,
+    /// Client file from `csi setup`; it is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    secret: PathBuf,
+    /// Private directory for renewed certificates and other state
+    #[arg(long, value_name = "DIR")]
+    state_dir: PathBuf,
+}
+
+impl KeyedPartArgs {
+    fn secret(&self, world: &World) -> Result<Secret, Failure> {
+        Secret::new(world, self.secret.clone(), self.state_dir.clone())
+    }
+}
+
+impl CsiArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            CsiVerb::Setup(arguments) => arguments.run(),
+            CsiVerb::Controller(part) => run_part(async |world, interrupt| {
+                until(interrupt, Controller::serve(&part.socket, part.secret(world)?)).await
+            }),
+            CsiVerb::Node { socket, mounter, name } => run_part(async |world, interrupt| {
+                until(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
+            }),
+            CsiVerb::Mounter(part) => run_part(async |world, interrupt| {
+                let program =
+                    std::env::current_exe().map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
+                let mounter = Mounter::new(part.secret(world)?, program)?;
+                until(interrupt, mounter.serve(&part.socket)).await?;
+                until(interrupt, async {
+                    mounter.wait_until_stored().await;
+                    Ok(())
+                })
+                .await
+            }),
+        }
+    }
+}
+
+fn run_part(part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>) -> Result<(), Failure> {
+    runtime::avoid_huge_pages();
+    let log = tracing_subscriber::fmt().with_env_filter("dfs_csi=info,dfs_transport::renewal=info");
+    let _ = log.with_ansi(false).with_writer(std::io::stderr).try_init();
+    runtime::run(async |world| part(&world, &mut Interrupt::listen()?).await)
+}
+
+/// Runs `work` until a signal such as SIGTERM arrives.
+async fn until(interrupt: &mut Interrupt, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    tokio::select! {
+        ended = work => ended,
+        () = interrupt.received() => Ok(()),
+    }
+}

@@ -1,0 +1,158 @@
+//! `csi setup`: adds the two users of the driver, and prints what Kubernetes needs to know about the cluster.
+
+use crate::command::client_file::needs_invitations;
+use crate::command::connect::ClusterArgs;
+use crate::command::name_argument::directory_name;
+use crate::command::runtime::run_with_client;
+use crate::verb::access::principal_name;
+use crate::view::output::{NOTES, note, print};
+use clap::Args;
+use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, FileName, Principal, Right, World};
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{InvitedRole, SNAPSHOTTERS};
+use dfs_lab::client_file::ClientFileRequest;
+use dfs_transport::address::HostAddress;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli csi setup k8s/prod | kubectl apply -f -
+  dfs-cli csi setup k8s/test --class shared | kubectl apply -n storage -f -
+
+Only administrators can use it. The output has private keys. Run it again for new ones, before the certificates expire. See docs/KUBERNETES.md.";
+
+/// The invitations are used at once.
+const INVITATION_VALIDITY: Duration = Duration::from_secs(600);
+/// How long a certificate from an authority of one's own is valid.
+const VALID_DAYS: u32 = 365;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct SetupArgs {
+    /// Directory of the cluster in which the volumes are created
+    #[arg(value_parser = directory_name())]
+    directory: FileName,
+    /// Name of the StorageClass
+    #[arg(long, value_name = "NAME", default_value = "dfs")]
+    class: String,
+    /// The users are NAME-controller and NAME-mounter [default: csi-DIRECTORY]
+    #[arg(long, value_name = "NAME", value_parser = principal_name)]
+    users: Option<String>,
+    /// Directory with ca.pem and ca.key, for a cluster with an authority of your own
+    #[arg(long, value_name = "DIR")]
+    ca_dir: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl SetupArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let usual = format!("csi-{}", self.directory).replace('/', "-");
+        let [controller, mounter] = ["controller", "mounter"].map(|part| {
+            let name = format!("{}-{part}", self.users.as_ref().unwrap_or(&usual));
+            principal_name(&name).map_err(|cause| {
+                Failure::new(FailureKind::Usage, format_args!("{name} cannot name a user: {cause}"))
+                    .hint("choose a name with --users")
+            })
+        });
+        let (controller, mounter) = (controller?, mounter?);
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |world, client| {
+                self.add_users(world, client, [&controller, &mounter]).await?;
+                let keys = tempfile::tempdir()
+                    .map_err(|cause| Failure::local_file("write to", &std::env::temp_dir(), &cause))?;
+                let mut items = Vec::new();
+                for (secret, user) in [("dfs-csi-controller", &controller), ("dfs-csi-mounter", &mounter)] {
+                    let file = self.issue(world, client, user, &keys.path().join(secret)).await?;
+                    items.push(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret}, "stringData": {"client.toml": file}}));
+                }
+                items.push(self.storage_class());
+                print(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items})))?;
+                note(format_args!(
+                    "{controller} and {mounter} can use {}; next, run `helm install dfs packaging/helm`",
+                    self.directory
+                ));
+                self.check_addresses()
+            },
+        )
+    }
+
+    async fn add_users(
+        &self,
+        world: &World,
+        client: &Client,
+        [controller, mounter]: [&String; 2],
+    ) -> Result<(), Failure> {
+        let usual = Right::List | Right::Read | Right::Write.into();
+        for user in [controller, mounter] {
+            match client.users().add(user, None).await {
+                Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
+                Err(error @ ClientError::Refused(Refusal::UserRemoved { .. })) => {
+                    return Err(Failure::from(error).hint("choose other names with --users"));
+                }
+                added => added?,
+            }
+        }
+        client.tree().make_directory(self.directory.clone(), world.wall_clock.now()).await?;
+        for (user, rights) in [(controller, usual | Right::Manage.into()), (mounter, usual)] {
+            client.grants().grant(self.directory.clone(), Principal::User(user.clone()), rights).await?;
+        }
+        client.users().set_membership(SNAPSHOTTERS, std::slice::from_ref(controller), true).await?;
+        Ok(())
+    }
+
+    /// Makes a client file with a new key at `path`, and returns its text.
+    async fn issue(&self, world: &World, client: &Client, user: &str, path: &Path) -> Result<String, Failure> {
+        if self.ca_dir.is_none() && needs_invitations(&self.cluster.choice, client) {
+            let invitation =
+                client.joining().invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY).await?;
+            // The key is not for this machine, so it must not end when this machine leaves the cluster.
+            dfs_machine::join::join_user(world, &invitation, path, &path.with_extension("no-machine"), NOTES).await?;
+        } else {
+            let request = ClientFileRequest {
+                output: Some(path.to_owned()),
+                days: VALID_DAYS,
+                ca_dir: self.ca_dir.clone(),
+                notes: NOTES,
+            };
+            let id = client.cluster_id().ok_or(ClientError::Refused(Refusal::Unavailable))?;
+            request.prepare(world, self.own_file()?, id, Role::Client, user)?.issue(client).await?;
+        }
+        std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))
+    }
+
+    fn own_file(&self) -> Result<ClusterFile, Failure> {
+        Ok(ClusterFile::find(&self.cluster.path()?).map_err(ClientError::from)?)
+    }
+
+    fn storage_class(&self) -> Value {
+        json!({
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "StorageClass",
+            "metadata": {"name": self.class},
+            "provisioner": dfs_csi::DRIVER_NAME,
+            "parameters": {"directory": String::from_utf8_lossy(self.directory.as_bytes())},
+            "allowVolumeExpansion": true,
+        })
+    }
+
+    fn check_addresses(&self) -> Result<(), Failure> {
+        if self
+            .own_file()?
+            .addresses
+            .iter()
+            .all(|address| matches!(address, HostAddress::Ip(ip) if ip.ip().is_loopback()))
+        {
+            note(
+                "warning: this cluster has only loopback addresses; install the chart with --set controller.hostNetwork=true, on this machine",
+            );
+        }
+        Ok(())
+    }
+}

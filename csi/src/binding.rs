@@ -1,0 +1,206 @@
+//! The mounts of a volume on a node: one on its *staging* directory, and a bind mount of that on the *target* directory of each pod.
+//!
+//! All have the same source in the kernel's table of mounts. So that table is the only record of the targets.
+//!
+//! These functions block while a mount process is stopped or starts.
+
+use crate::grpc::{Code, Status, required};
+use crate::message::VolumeCapability;
+use crate::volume_id::digest;
+use dfs_client::failure::Failure;
+use dfs_mount::MountPoint;
+use rustix::mount::{MountFlags, MountPropagationFlags};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The names of the directories on which bind mounts are prepared begin with this.
+const SCRATCH_PREFIX: &str = "dfs-csi-bind-";
+/// The access modes of CSI that allow no writer.
+const READER_ONLY: [i32; 2] = [2, 3];
+/// The mount options that `dfs-cli mount` has too.
+const PASSED: [&str; 5] = ["noexec", "local_excl", "inode_cache", "timeout", "bwlimit"];
+/// The mount options that make no difference.
+const IGNORED: [&str; 7] = ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
+
+/// How a volume is to be mounted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MountOptions {
+    pub(crate) is_read_only: bool,
+    /// The `fsGroup` of the pod.
+    pub(crate) group: Option<u32>,
+    /// Further arguments of `dfs-cli mount`.
+    pub(crate) arguments: Vec<String>,
+}
+
+impl MountOptions {
+    /// Fails unless the driver can provide a volume in this way.
+    pub(crate) fn of(capability: Option<&VolumeCapability>) -> Result<MountOptions, Status> {
+        let invalid = |message: &str| Code::INVALID_ARGUMENT.because(message);
+        let (mount, mode) = match capability {
+            Some(VolumeCapability { block: Some(()), .. }) => {
+                return Err(invalid("block volumes are not supported; use volumeMode: Filesystem"));
+            }
+            Some(VolumeCapability { mount: Some(mount), access_mode: Some(mode), .. }) => (mount, mode.value),
+            _ => return Err(invalid("the capability of the volume is missing")),
+        };
+        let group = Some(&mount.volume_mount_group).filter(|group| !group.is_empty());
+        let group = group
+            .map(|group| group.parse().map_err(|_| invalid("the group of the volume is no number")))
+            .transpose()?;
+        let mut options = MountOptions { is_read_only: READER_ONLY.contains(&mode), group, arguments: Vec::new() };
+        for option in mount.mount_flags.iter().flat_map(|flags| flags.split(',')) {
+            let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
+            if name == "ro" {
+                options.is_read_only = true;
+            } else if PASSED.contains(&name) {
+                options.arguments.push(format!("--{}{value}", name.replace('_', "-")));
+            } else if !IGNORED.contains(&name) {
+                return Err(invalid(&format!(
+                    "unknown mount option {name}; the options are ro, {}",
+                    PASSED.join(", ")
+                )));
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// A volume with its staging directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Staging {
+    pub(crate) path: PathBuf,
+    /// The source of all its mounts. It differs for each volume and staging directory.
+    pub(crate) source: String,
+}
+
+impl Staging {
+    pub(crate) fn new(volume_id: &str, path: &str) -> Result<Staging, Status> {
+        let source = format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
+        Ok(Staging { path: absolute("staging path", path)?, source })
+    }
+
+    /// Returns the mount on `path`, if any. Fails if it is that of another volume.
+    pub(crate) fn mount_on(&self, path: &Path) -> Result<Option<MountPoint>, Status> {
+        match MountPoint::find(path) {
+            Some(other) if other.source() != self.source => {
+                Err(Code::ALREADY_EXISTS.because(format_args!("another volume is mounted on {}", path.display())))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Returns true if the staging directory has a mount whose process runs.
+    pub(crate) fn is_live(&self) -> Result<bool, Status> {
+        Ok(self.mount_on(&self.path)?.is_some_and(|mount| !is_dead(&mount)))
+    }
+
+    /// Returns all mounts of the volume that are not hidden. Those of a `subPath` show only a part of it.
+    pub(crate) fn mounts(&self) -> Vec<MountPoint> {
+        let is_scratch =
+            |path: &Path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()));
+        MountPoint::all()
+            .into_iter()
+            .filter(|mount| mount.source() == self.source && !is_scratch(mount.path()))
+            .collect()
+    }
+
+    /// Binds the live mount on top of each dead one. Containers with the propagation `HostToContainer` then use it. They would keep the dead
+    /// mount if that were removed first.
+    pub(crate) fn cover_dead_mounts(&self) -> Result<(), Status> {
+        let dead = self.mounts().into_iter().filter(is_dead);
+        let bind = |mount: MountPoint| self.bind(mount.root(), mount.path(), mount.is_read_only());
+        // One target that fails does not stop the others.
+        Vec::from_iter(dead.map(bind)).into_iter().collect()
+    }
+
+    /// Binds the directory `root` of the volume on `target`.
+    ///
+    /// The mount is prepared on a scratch directory. So it is read-only in all mount namespaces from the start. And it is no peer of the other
+    /// targets, which would each get whatever is later bound on top of it (mount_namespaces(7), "Shared subtrees").
+    pub(crate) fn bind(&self, root: &Path, target: &Path, is_read_only: bool) -> Result<(), Status> {
+        let scratch = scratch_of(target);
+        let bind = || -> io::Result<()> {
+            clear(&scratch)?;
+            let from = self.path.join(root.strip_prefix("/").unwrap_or(root));
+            // The attributes of the root need the cluster, so only those of a `subPath` are read.
+            match root.parent().is_some() && from.is_file() {
+                true => std::fs::File::create_new(&scratch).map(drop)?,
+                false => std::fs::DirBuilder::new().mode(0o700).create(&scratch)?,
+            }
+            rustix::mount::mount_bind(from, &scratch)?;
+            rustix::mount::mount_change(&scratch, MountPropagationFlags::PRIVATE)?;
+            // Without this check, a pod could get the empty directory on the disk of the node. A symbolic link could lead anywhere.
+            let is_right =
+                |mount: &MountPoint| mount.source() == self.source && mount.root() == root && !is_dead(mount);
+            let mount = MountPoint::find(&scratch)
+                .filter(is_right)
+                .ok_or_else(|| io::Error::other("the volume is not mounted"))?;
+            if is_read_only {
+                let mut flags = MountFlags::BIND
+                    | MountFlags::RDONLY
+                    | MountFlags::NOATIME
+                    | MountFlags::NODEV
+                    | MountFlags::NOSUID;
+                flags.set(MountFlags::NOEXEC, mount.refuses_programs());
+                rustix::mount::mount_remount(&scratch, flags, "")?;
+            }
+            Ok(rustix::mount::mount_bind(&scratch, target)?)
+        };
+        Ok(bind().and(clear(&scratch)).map_err(|cause| Failure::local_file("mount the volume on", target, &cause))?)
+    }
+}
+
+/// Returns true if a mount is one of this volume.
+pub(crate) fn shows_volume(mount: &MountPoint, volume_id: &str) -> bool {
+    mount.source().starts_with(&source_prefix(volume_id))
+}
+
+fn source_prefix(volume_id: &str) -> String {
+    format!("csi-{}-", digest(volume_id))
+}
+
+pub(crate) fn is_dead(mount: &MountPoint) -> bool {
+    matches!(mount.status(), Ok(None))
+}
+
+pub(crate) fn absolute(field: &str, path: &str) -> Result<PathBuf, Status> {
+    let path = PathBuf::from(required(field, path)?);
+    if path.is_absolute() {
+        Ok(path)
+    } else {
+        Err(Code::INVALID_ARGUMENT.because(format_args!("the {field} is not absolute")))
+    }
+}
+
+/// Detaches all mounts of volumes from a directory, also dead ones and those in use.
+pub(crate) fn detach(path: &Path) -> Result<(), Status> {
+    while let Some(mount) = MountPoint::find(path) {
+        mount.unmount(true).map_err(|cause| Failure::local_file("unmount", path, &cause))?;
+    }
+    Ok(())
+}
+
+/// Detaches all mounts from a target, and removes it. Files in it are never deleted.
+pub(crate) fn remove_target(target: &Path) -> Result<(), Status> {
+    detach(target)?;
+    let removed = clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
+    Ok(removed.map_err(|cause| Failure::local_file("remove", target, &cause))?)
+}
+
+fn scratch_of(target: &Path) -> PathBuf {
+    std::env::temp_dir().join(format!("{SCRATCH_PREFIX}{}", digest(target.as_os_str().as_bytes())))
+}
+
+/// Removes a scratch directory with whatever is mounted on it.
+fn clear(scratch: &Path) -> io::Result<()> {
+    use rustix::mount::UnmountFlags;
+    while rustix::mount::unmount(scratch, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
+    // The scratch of a `subPath` that names a file is a file.
+    ignore_absence(std::fs::remove_dir(scratch).or_else(|_| std::fs::remove_file(scratch)))
+}
+
+pub(crate) fn ignore_absence(removed: io::Result<()>) -> io::Result<()> {
+    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

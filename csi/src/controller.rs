@@ -1,0 +1,241 @@
+//! The Controller service of CSI: creates, expands and deletes volumes, and takes their snapshots.
+
+mod creation;
+
+use crate::binding::MountOptions;
+use crate::grpc::{self, Call, Code, Status};
+use crate::message::{
+    Capabilities, CapacityRange, Confirmed, ControllerExpandVolume, ControllerGetCapabilities, CreateSnapshot,
+    CreateVolume, CreatedSnapshot, DeleteSnapshot, DeleteVolume, ExpandedVolume, Method, Snapshot, Timestamp,
+    ValidateVolumeCapabilities, Validation,
+};
+use crate::running::RunningCalls;
+use crate::secret::Secret;
+use crate::volume_id::{SnapshotId, VolumeId, plain_name};
+use bytes::Bytes;
+use dfs_client::failure::Failure;
+use dfs_client::{Client, ClientError, FileName, FileTarget};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{LimitChange, QuotaChange, SnapshotAction, SnapshotInfo, SnapshotRefusal};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const CREATE_DELETE_VOLUME: i32 = 1;
+const CREATE_DELETE_SNAPSHOT: i32 = 5;
+const CLONE_VOLUME: i32 = 7;
+const EXPAND_VOLUME: i32 = 9;
+const SINGLE_NODE_MULTI_WRITER: i32 = 13;
+
+/// How long the deletion of a volume waits until the cluster has freed its last snapshot.
+const FREEING_TIMEOUT: Duration = Duration::from_secs(30);
+const FREEING_PAUSE: Duration = Duration::from_millis(200);
+
+/// Serves the provisioner, the resizer and the snapshotter. All its state is in the cluster.
+pub struct Controller {
+    secret: Secret,
+    running: RunningCalls,
+}
+
+impl Controller {
+    /// Serves calls on a Unix socket for ever, as the user of `secret`.
+    ///
+    /// # Errors
+    /// The socket cannot be created.
+    pub async fn serve(socket: &Path, secret: Secret) -> Result<(), Failure> {
+        let controller = Controller { secret, running: RunningCalls::default() };
+        tokio::select! {
+            biased;
+            ended = grpc::serve(socket, async |call| controller.handle(call).await) => ended,
+            never = controller.secret.watch() => never,
+        }
+    }
+
+    async fn handle(&self, call: Call) -> Result<Bytes, Status> {
+        match call.path.as_str() {
+            ControllerGetCapabilities::PATH => {
+                let all = [
+                    CREATE_DELETE_VOLUME,
+                    CREATE_DELETE_SNAPSHOT,
+                    CLONE_VOLUME,
+                    EXPAND_VOLUME,
+                    SINGLE_NODE_MULTI_WRITER,
+                ];
+                call.run::<ControllerGetCapabilities>(async |_| Ok(Capabilities::of(&all))).await
+            }
+            CreateVolume::PATH => call.run(async |request: CreateVolume| self.create_volume(request).await).await,
+            DeleteVolume::PATH => call.run(async |request: DeleteVolume| self.delete_volume(request).await).await,
+            ValidateVolumeCapabilities::PATH => {
+                call.run(async |request: ValidateVolumeCapabilities| self.validate(request).await).await
+            }
+            ControllerExpandVolume::PATH => {
+                call.run(async |request: ControllerExpandVolume| self.expand(request).await).await
+            }
+            CreateSnapshot::PATH => call.run(async |request: CreateSnapshot| self.create_snapshot(request).await).await,
+            DeleteSnapshot::PATH => call.run(async |request: DeleteSnapshot| self.delete_snapshot(request).await).await,
+            _ => crate::identity::handle(call).await,
+        }
+    }
+
+    /// Moves a volume to the trash. A static one stays.
+    async fn delete_volume(&self, request: DeleteVolume) -> Result<(), Status> {
+        let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))?.filter(|id| id.origin.is_some()) else {
+            return Ok(());
+        };
+        let (_turn, client) = (self.running.begin(&volume.directory)?, self.secret.client()?);
+        if volume.find(&client).await?.is_none() {
+            return Ok(());
+        }
+        let (temporary, kept): (Vec<_>, Vec<_>) =
+            volume.snapshots(&client).list().await?.into_iter().partition(|info| creation::is_temporary(&info.name));
+        if let Some(SnapshotInfo { name, .. }) = kept.first() {
+            let message =
+                format_args!("{} still has the snapshot {name}; delete its snapshots first", volume.directory);
+            return Err(Code::FAILED_PRECONDITION.because(message));
+        }
+        for SnapshotInfo { name, .. } in temporary {
+            delete_snapshot(&client, &SnapshotId { volume: volume.clone(), name }).await?;
+        }
+        wait_until_freed(&client, &volume.directory).await?;
+        delete_tree(&client, &volume.directory).await?;
+        if volume.find(&client).await?.is_some() {
+            return Err(Code::ABORTED.because(format_args!("somebody still writes to {}", volume.directory)));
+        }
+        tracing::info!(%volume, "moved a volume to the trash");
+        Ok(())
+    }
+
+    async fn validate(&self, request: ValidateVolumeCapabilities) -> Result<Validation, Status> {
+        let ValidateVolumeCapabilities { volume_id, volume_capabilities } = request;
+        if volume_capabilities.is_empty() {
+            return Err(Code::INVALID_ARGUMENT.because("the capabilities are missing"));
+        }
+        VolumeId::parse(&volume_id)?.open(&self.secret.client()?).await?;
+        Ok(match volume_capabilities.iter().find_map(|it| MountOptions::of(Some(it)).err()) {
+            Some(Status { message, .. }) => Validation { confirmed: None, message },
+            None => Validation { confirmed: Some(Confirmed { volume_capabilities }), message: String::new() },
+        })
+    }
+
+    /// Raises the quota of a volume. It is never lowered.
+    async fn expand(&self, request: ControllerExpandVolume) -> Result<ExpandedVolume, Status> {
+        let missing = || Code::INVALID_ARGUMENT.because("the new size is missing");
+        let (wanted, volume) =
+            (size_in(request.capacity_range)?.ok_or_else(missing)?, VolumeId::parse(&request.volume_id)?);
+        if volume.origin.is_none() {
+            return Err(Code::INVALID_ARGUMENT.because("the size of a static volume is set with `dfs-cli quota`"));
+        }
+        let (_turn, client) = (self.running.begin(&volume.directory)?, self.secret.client()?);
+        let target = FileTarget::Inode(volume.open(&client).await?.inode);
+        let bytes = wanted.max(client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0));
+        client
+            .tree()
+            .set_quota(target, QuotaChange { bytes: LimitChange::Set(Some(bytes)), files: LimitChange::Keep })
+            .await?;
+        tracing::info!(%volume, bytes, "expanded a volume");
+        Ok(ExpandedVolume { capacity_bytes: signed(bytes) })
+    }
+
+    async fn create_snapshot(&self, request: CreateSnapshot) -> Result<CreatedSnapshot, Status> {
+        let id = SnapshotId { name: plain_name(&request.name)?, volume: VolumeId::parse(&request.source_volume_id)? };
+        let _turns = (self.running.begin(&id.name)?, self.running.begin(&id.volume.directory)?);
+        let client = self.secret.client()?;
+        let own = id.volume.open(&client).await?.inode;
+        // In CSI, a name belongs to one snapshot of all volumes.
+        for root in client.tree().snapshot_roots().await?.into_iter().filter(|root| root.inode != own) {
+            let others = client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
+            if others.is_ok_and(|others| others.iter().any(|other| other.name == id.name)) {
+                return Err(Code::ALREADY_EXISTS
+                    .because(format_args!("{} has a snapshot with the name {}", root.directory, id.name)));
+            }
+        }
+        let info = take_snapshot(&client, &id).await?;
+        tracing::info!(snapshot = %id, "took a snapshot");
+        let creation_time =
+            Timestamp { seconds: signed(info.time.0 / 1000), nanos: (info.time.0 % 1000 * 1_000_000) as i32 };
+        let (snapshot_id, source_volume_id) = (id.to_string(), request.source_volume_id);
+        Ok(CreatedSnapshot {
+            snapshot: Snapshot {
+                size_bytes: signed(info.bytes),
+                snapshot_id,
+                source_volume_id,
+                creation_time,
+                ready_to_use: true,
+            },
+        })
+    }
+
+    async fn delete_snapshot(&self, request: DeleteSnapshot) -> Result<(), Status> {
+        let Some(id) = unless_unknown(SnapshotId::parse(&request.snapshot_id))? else { return Ok(()) };
+        let _turn = self.running.begin(&id.name)?;
+        delete_snapshot(&self.secret.client()?, &id).await
+    }
+}
+
+/// Takes a snapshot, unless it exists.
+async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo, Status> {
+    match id.find(client).await? {
+        Some(info) => Ok(info),
+        None => Ok(id.volume.snapshots(client).create(&id.name).await?),
+    }
+}
+
+/// Deletes a snapshot, if it exists.
+async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status> {
+    if id.volume.find(client).await?.is_none() {
+        return Ok(());
+    }
+    match id.volume.snapshots(client).change(&id.name, SnapshotAction::Delete).await {
+        Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot))) => Ok(()),
+        deleted => Ok(deleted?),
+    }
+}
+
+/// Waits until a directory without snapshots can be removed. So its files and the directory itself go in one operation, which `undelete` undoes.
+async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), Status> {
+    let (began, name) = (Instant::now(), directory.as_bytes());
+    while client.tree().snapshot_roots().await?.iter().any(|root| root.directory.without_slash() == name) {
+        if began.elapsed() > FREEING_TIMEOUT {
+            return Err(Code::FAILED_PRECONDITION
+                .because(format_args!("{directory} cannot be deleted yet: {}", SnapshotRefusal::IsRoot)));
+        }
+        sleep(FREEING_PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn delete_tree(client: &Client, directory: &FileName) -> Result<(), Status> {
+    let mut first = None;
+    let removal = client
+        .tree()
+        .delete_all(directory.prefix(), |_, error| first = first.take().or_else(|| Some(error.to_string())))
+        .await;
+    match (removal.stopped, first) {
+        (Some(error), _) => Err(error.into()),
+        (None, Some(cause)) => {
+            Err(Code::FAILED_PRECONDITION.because(format_args!("cannot delete all of {directory}: {cause}")))
+        }
+        (None, None) => Ok(()),
+    }
+}
+
+/// Turns the error for a text that is no id into `None`. CSI wants the deletion of what does not exist to succeed.
+fn unless_unknown<T>(parsed: Result<T, Status>) -> Result<Option<T>, Status> {
+    match parsed {
+        Err(status) if status.code == Code::NOT_FOUND => Ok(None),
+        parsed => parsed.map(Some),
+    }
+}
+
+/// Returns the smallest size in a range, in bytes, or `None` if it has no bounds.
+fn size_in(range: Option<CapacityRange>) -> Result<Option<u64>, Status> {
+    let CapacityRange { required_bytes, limit_bytes } = range.unwrap_or_default();
+    if required_bytes < 0 || limit_bytes < 0 || (1..required_bytes).contains(&limit_bytes) {
+        return Err(Code::INVALID_ARGUMENT.because("the range of sizes is empty"));
+    }
+    Ok([required_bytes, limit_bytes].into_iter().find(|bytes| *bytes > 0).map(i64::cast_unsigned))
+}
+
+fn signed(number: u64) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,194 @@
+//! Creates volumes: empty ones, and copies of snapshots and of other volumes.
+//!
+//! Each attempt builds a *draft* under a name of its own, and then renames it. So a directory with the name of the volume is always complete,
+//! also if two controllers work at once. The attempt that finds it deletes what the others have left.
+
+use super::{Controller, delete_snapshot, delete_tree, signed, size_in, take_snapshot};
+use crate::binding::MountOptions;
+use crate::grpc::{Code, Status};
+use crate::message::{ContentSource, CreateVolume, CreatedVolume, Volume};
+use crate::volume_id::{SnapshotId, VolumeId, cluster_of, digest, plain_name};
+use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes, RollbackRequest};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{
+    AttributeChange, DirectoryInfo, ExtendedChange, FileAttributes, FileOwner, ListEntry, ListLevel, Quota,
+};
+
+/// The extended attribute that marks a volume. It has the id of the source, if any. Mounts do not show it.
+const SOURCE_ATTRIBUTE: &str = "csi.source";
+/// The snapshot from which a clone is copied begins with this.
+const TEMPORARY_PREFIX: &str = "csi-clone-";
+/// Everybody can write, and new files get the group of the volume.
+const ROOT_MODE: u32 = 0o2777;
+
+/// The volume that a request asks for.
+struct NewVolume {
+    parent: FileName,
+    name: String,
+    directory: FileName,
+    quota: Quota,
+    copies: Option<u8>,
+    /// The id of the snapshot or volume that it is a copy of; empty if there is none.
+    source_id: String,
+    /// The snapshot that is copied. For a clone, that is a temporary one.
+    source: Option<SnapshotId>,
+}
+
+pub(super) fn is_temporary(snapshot: &str) -> bool {
+    snapshot.starts_with(TEMPORARY_PREFIX)
+}
+
+impl Controller {
+    pub(super) async fn create_volume(&self, request: CreateVolume) -> Result<CreatedVolume, Status> {
+        let new = NewVolume::of(&request)?;
+        let (_turn, client) = (self.running.begin(&new.directory)?, self.secret.client()?);
+        if client.tree().find(new.directory.clone()).await?.is_none() {
+            let draft = [&new.draft_prefix()[..], self.secret.world.entropy.number().to_string().as_bytes()].concat();
+            let draft = FileName::new(draft).map_err(ClientError::from)?;
+            if let Err(status) = new.build(&client, &draft, self.secret.world.wall_clock.now().into()).await {
+                // Kubernetes may not try again after another error than these.
+                if ![Code::UNAVAILABLE, Code::ABORTED].contains(&status.code) {
+                    let _ = (delete_tree(&client, &draft).await, new.delete_temporary_snapshot(&client).await);
+                }
+                return Err(status);
+            }
+        }
+        let info = new.find(&client).await?;
+        let bytes = client.tree().usage(FileTarget::Inode(info.inode)).await?.usage.quota.bytes.map_or(0, signed);
+        let range = request.capacity_range.unwrap_or_default();
+        if bytes < range.required_bytes || (1..bytes).contains(&range.limit_bytes) {
+            return Err(Code::ALREADY_EXISTS.because(format_args!("{} exists with another size", new.directory)));
+        }
+        new.delete_drafts(&client).await?;
+        new.delete_temporary_snapshot(&client).await?;
+        let id = VolumeId { directory: new.directory, origin: Some((cluster_of(&client).await?, info.inode)) };
+        tracing::info!(volume = %id, "created a volume");
+        let content_source = request.volume_content_source;
+        Ok(CreatedVolume { volume: Volume { capacity_bytes: bytes, volume_id: id.to_string(), content_source } })
+    }
+}
+
+impl NewVolume {
+    fn of(request: &CreateVolume) -> Result<NewVolume, Status> {
+        let name = plain_name(&request.name)?;
+        MountOptions::of(request.volume_capabilities.first())?;
+        request.volume_capabilities.iter().try_for_each(|capability| MountOptions::of(Some(capability)).map(drop))?;
+        let (mut parent, mut copies, mut files) = (None::<FileName>, None, None);
+        for (key, value) in request.parameters.iter().filter(|(key, _)| !key.starts_with("csi.storage.k8s.io/")) {
+            let wrong = |expected: &str| {
+                Code::INVALID_ARGUMENT.because(format_args!("the StorageClass has {key}: {value}, but {expected}"))
+            };
+            match key.as_str() {
+                "directory" => {
+                    parent = Some(value.trim_matches('/').parse().map_err(|_| wrong("that is no name of a directory"))?)
+                }
+                "copies" => {
+                    copies = Some(
+                        value.parse().ok().filter(|it| *it > 0).ok_or_else(|| wrong("that is no number of copies"))?,
+                    )
+                }
+                "files" => files = Some(value.parse().map_err(|_| wrong("that is no whole number"))?),
+                _ => return Err(wrong("the parameters are directory, copies and files")),
+            }
+        }
+        let parent =
+            parent.ok_or_else(|| Code::INVALID_ARGUMENT.because("the StorageClass lacks the parameter directory"))?;
+        let directory = parent.join(name.as_bytes()).map_err(ClientError::from)?;
+        let (source_id, source) = match request.volume_content_source.clone().unwrap_or_default() {
+            ContentSource { snapshot: Some(source), .. } => (source.id.clone(), Some(SnapshotId::parse(&source.id)?)),
+            ContentSource { volume: Some(source), .. } => {
+                let name = format!("{TEMPORARY_PREFIX}{}", digest(directory.as_bytes()));
+                (source.id.clone(), Some(SnapshotId { volume: VolumeId::parse(&source.id)?, name }))
+            }
+            ContentSource { .. } => (String::new(), None),
+        };
+        let quota = Quota { bytes: size_in(request.capacity_range)?, files };
+        Ok(NewVolume { parent, name, directory, quota, copies, source_id, source })
+    }
+
+    /// Returns what the names of all drafts begin with. No name of a volume has a plus sign.
+    fn draft_prefix(&self) -> NameBytes {
+        NameBytes::concat(&[&self.parent.prefix(), b".new+", self.name.as_bytes(), b"+"])
+    }
+
+    /// Builds the volume under the name `draft`, and renames it, unless another attempt was faster.
+    async fn build(&self, client: &Client, draft: &FileName, now: FileAttributes) -> Result<(), Status> {
+        let tree = client.tree();
+        match &self.source {
+            Some(source) => self.copy(client, source, draft).await?,
+            None => {
+                let owner = Some(FileOwner { user: 0, group: 0 });
+                tree.make_new_directory(draft.clone(), FileAttributes { mode: Some(ROOT_MODE.into()), owner, ..now })
+                    .await?;
+            }
+        }
+        let mark = ExtendedChange { name: SOURCE_ATTRIBUTE.to_owned(), value: Some(self.source_id.clone().into()) };
+        tree.set_attributes(draft.clone(), AttributeChange::default(), Some(mark)).await?;
+        tree.set_quota(draft.clone(), self.quota).await?;
+        if self.copies.is_some() {
+            tree.set_replication(draft.clone(), self.copies).await?;
+        }
+        match tree.move_name(draft.clone(), self.directory.clone()).await {
+            Err(_) if tree.find(self.directory.clone()).await?.is_some() => Ok(()),
+            moved => Ok(moved.map(drop)?),
+        }
+    }
+
+    /// Copies a snapshot. The copy shares its chunks.
+    async fn copy(&self, client: &Client, source: &SnapshotId, draft: &FileName) -> Result<(), Status> {
+        let gone = || {
+            Code::NOT_FOUND
+                .because(format_args!("the snapshot {} of {} does not exist", source.name, source.volume.directory))
+        };
+        source.volume.open(client).await?;
+        let info = match is_temporary(&source.name) {
+            true => take_snapshot(client, source).await?,
+            false => source.find(client).await?.ok_or_else(gone)?,
+        };
+        if self.quota.bytes.is_some_and(|bytes| bytes < info.bytes) {
+            let message = format_args!(
+                "the source has {} of files, so the new volume needs at least that size",
+                ByteCount(info.bytes)
+            );
+            return Err(Code::OUT_OF_RANGE.because(message));
+        }
+        let request = RollbackRequest { snapshot: source.name.clone(), part: None, to: Some(draft.clone()) };
+        let copied = source.volume.snapshots(client).roll_back(&request, &|| ()).await?;
+        if let Some((_, error)) = copied.failed.into_iter().next() {
+            return Err(error.into());
+        }
+        // The files of a snapshot that was deleted meanwhile are missing without an error.
+        source.find(client).await?.filter(|now| now.id == info.id).map(drop).ok_or_else(gone)
+    }
+
+    /// Returns the directory of the volume. Fails if somebody else has created it, or if it has another source.
+    async fn find(&self, client: &Client) -> Result<DirectoryInfo, Status> {
+        let is_wanted = |info: &DirectoryInfo| {
+            info.extended.0.get(SOURCE_ATTRIBUTE).is_some_and(|id| id == self.source_id.as_bytes())
+        };
+        match client.tree().find(self.directory.clone()).await? {
+            Some(ListEntry::Directory(info)) if is_wanted(&info) => Ok(info),
+            Some(_) => {
+                Err(Code::ALREADY_EXISTS.because(format_args!("{} exists, and is not this volume", self.directory)))
+            }
+            None => Err(Code::ABORTED.because(format_args!("{} was deleted meanwhile", self.directory))),
+        }
+    }
+
+    async fn delete_drafts(&self, client: &Client) -> Result<(), Status> {
+        let request = ListLevel { start: InodeId::ROOT, prefix: self.draft_prefix(), after: None, limit: u32::MAX };
+        for entry in client.tree().list_level_page(&request).await?.entries {
+            if let ListEntry::Directory(draft) = entry {
+                delete_tree(client, &draft.name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_temporary_snapshot(&self, client: &Client) -> Result<(), Status> {
+        match self.source.as_ref().filter(|source| is_temporary(&source.name)) {
+            Some(temporary) => delete_snapshot(client, temporary).await,
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Unary calls of gRPC over Unix sockets, which is all that CSI needs. See "gRPC over HTTP2" in the documents of gRPC.
+//!
+//! A call continues if its caller gives up. So a clone that takes longer than the caller's timeout still ends.
+
+use crate::message::Method;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use dfs_client::ClientError;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
+use prost::Message;
+use std::fmt::{self, Display};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::Path;
+use std::time::Duration;
+use tokio::net::{UnixListener, UnixStream};
+
+const CONTENT_TYPE: &str = "application/grpc";
+/// The length of the flag and the length before each message, in bytes.
+const PREFIX_BYTES: usize = 5;
+/// Maximum length of a message in bytes. Those of CSI have a few hundred.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of calls that run for one connection.
+const CALLS_MAX: u32 = 256;
+/// The pause after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The characters that are escaped in the message of a status.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// A status code of gRPC other than `OK`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Code(u8);
+
+#[allow(missing_docs, reason = "gRPC defines each code")]
+impl Code {
+    pub const INVALID_ARGUMENT: Code = Code(3);
+    pub const NOT_FOUND: Code = Code(5);
+    pub const ALREADY_EXISTS: Code = Code(6);
+    pub const PERMISSION_DENIED: Code = Code(7);
+    pub const RESOURCE_EXHAUSTED: Code = Code(8);
+    pub const FAILED_PRECONDITION: Code = Code(9);
+    pub const ABORTED: Code = Code(10);
+    pub const OUT_OF_RANGE: Code = Code(11);
+    pub const UNIMPLEMENTED: Code = Code(12);
+    pub const INTERNAL: Code = Code(13);
+    pub const UNAVAILABLE: Code = Code(14);
+
+    pub(crate) fn because(self, message: impl Display) -> Status {
+        Status { code: self, message: message.to_string() }
+    }
+}
+
+/// Why a call has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// Tells the caller whether to try again.
+    pub code: Code,
+    /// One sentence, which `kubectl describe` shows.
+    pub message: String,
+}
+
+impl Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl From<Failure> for Status {
+    fn from(Failure { kind, message, .. }: Failure) -> Status {
+        match kind {
+            FailureKind::Unavailable => {
+                Code::UNAVAILABLE.because(format_args!("the storage cluster is unavailable: {message}"))
+            }
+            FailureKind::Denied => {
+                Code::PERMISSION_DENIED.because(format_args!("{message}; check the Secrets from `dfs-cli csi setup`"))
+            }
+            FailureKind::Usage => Code::INVALID_ARGUMENT.because(message),
+            FailureKind::NotFound => Code::NOT_FOUND.because(message),
+            FailureKind::AlreadyExists => Code::ALREADY_EXISTS.because(message),
+            FailureKind::QuotaExceeded => Code::RESOURCE_EXHAUSTED.because(message),
+            FailureKind::Refused => Code::FAILED_PRECONDITION.because(message),
+            FailureKind::Other
+            | FailureKind::OutputClosed
+            | FailureKind::Integrity
+            | FailureKind::LocalFile
+            | FailureKind::SourceChanged
+            | FailureKind::Incomplete
+            | FailureKind::Interrupted => Code::INTERNAL.because(message),
+        }
+    }
+}
+
+impl From<ClientError> for Status {
+    fn from(error: ClientError) -> Status {
+        Failure::from(error).into()
+    }
+}
+
+/// Returns the value of a field that a request must have.
+pub(crate) fn required<'t>(field: &str, value: &'t str) -> Result<&'t str, Status> {
+    if value.is_empty() {
+        Err(Code::INVALID_ARGUMENT.because(format_args!("the {field} is missing")))
+    } else {
+        Ok(value)
+    }
+}
+
+/// A call that has arrived.
+#[derive(Debug)]
+pub struct Call {
+    pub(crate) path: String,
+    message: Bytes,
+}
+
+impl Call {
+    /// Decodes the request, runs it, and encodes the response.
+    pub(crate) async fn run<M: Method>(
+        self,
+        method: impl AsyncFnOnce(M) -> Result<M::Response, Status>,
+    ) -> Result<Bytes, Status> {
+        let request = M::decode(self.message).map_err(|error| Code::INVALID_ARGUMENT.because(error))?;
+        Ok(frame(&Box::pin(method(request)).await?))
+    }
+}
+
+/// Serves calls on a Unix socket for ever. Only this user can connect.
+pub(crate) async fn serve(socket: &Path, handle: impl AsyncFn(Call) -> Result<Bytes, Status>) -> Result<(), Failure> {
+    let listener = listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
+    tracing::info!(socket = %socket.display(), "serving");
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = connections.next() => {}
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => connections.push(serve_connection(stream, &handle)),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            },
+        }
+    }
+}
+
+/// Replaces the socket of an earlier process.
+fn listen(socket: &Path) -> std::io::Result<UnixListener> {
+    socket.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    if socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()) {
+        std::fs::remove_file(socket)?;
+    }
+    let listener = UnixListener::bind(socket)?;
+    std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+async fn serve_connection(stream: UnixStream, handle: &impl AsyncFn(Call) -> Result<Bytes, Status>) {
+    let Ok(mut connection) = h2::server::Builder::new().max_concurrent_streams(CALLS_MAX).handshake(stream).await
+    else {
+        return;
+    };
+    let mut calls = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = calls.next() => {}
+            accepted = connection.accept() => match accepted {
+                Some(Ok((request, sender))) => calls.push(serve_call(request, sender, handle)),
+                _ => break,
+            },
+        }
+    }
+    drop(connection);
+    while calls.next().await.is_some() {}
+}
+
+async fn serve_call(
+    request: Request<RecvStream>,
+    mut sender: SendResponse<Bytes>,
+    handle: &impl AsyncFn(Call) -> Result<Bytes, Status>,
+) {
+    let path = request.uri().path().to_owned();
+    let outcome = match receive(&mut request.into_body()).await {
+        Ok(message) => handle(Call { path: path.clone(), message }).await,
+        Err(status) => Err(status),
+    };
+    let (mut head, mut trailers) = (Response::new(()), HeaderMap::new());
+    head.headers_mut().insert("content-type", HeaderValue::from_static(CONTENT_TYPE));
+    trailers.insert("grpc-status", outcome.as_ref().map_or_else(|status| status.code.0.into(), |_| 0_u16).into());
+    if let Err(status) = &outcome {
+        tracing::warn!(method = path, "{status}");
+        let message = HeaderValue::try_from(utf8_percent_encode(&status.message, ESCAPED).to_string());
+        message.map(|message| trailers.insert("grpc-message", message)).ok();
+    }
+    // These fail only if the caller has gone.
+    let _ = sender.send_response(head, false).and_then(|mut stream| {
+        outcome.map_or(Ok(()), |message| stream.send_data(message, false))?;
+        stream.send_trailers(trailers)
+    });
+}
+
+fn frame(message: &impl Message) -> Bytes {
+    let (encoded, mut framed) = (message.encode_to_vec(), BytesMut::new());
+    framed.put_u8(0);
+    framed.put_u32(encoded.len() as u32);
+    framed.put_slice(&encoded);
+    framed.freeze()
+}
+
+/// Receives the only message of a stream.
+async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
+    let mut framed = BytesMut::new();
+    while let Some(piece) = stream.data().await {
+        let piece = piece.map_err(|error| Code::UNAVAILABLE.because(error))?;
+        if framed.len() + piece.len() > PREFIX_BYTES + MESSAGE_BYTES_MAX {
+            return Err(Code::RESOURCE_EXHAUSTED.because("the message is too large"));
+        }
+        framed.extend_from_slice(&piece);
+        let _ = stream.flow_control().release_capacity(piece.len());
+    }
+    match (framed.try_get_u8(), framed.try_get_u32()) {
+        (Ok(0), Ok(length)) if length as usize == framed.len() => Ok(framed.freeze()),
+        _ => Err(Code::INTERNAL.because("the stream does not have exactly one message without compression")),
+    }
+}
+
+/// Calls a method of the process that listens on a Unix socket.
+///
+/// # Errors
+/// The status of the call, or [`Code::UNAVAILABLE`] if that process does not run or ends meanwhile.
+pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, Status> {
+    let lost =
+        |cause: &dyn Display| Code::UNAVAILABLE.because(format_args!("{} does not respond: {cause}", socket.display()));
+    let stream = UnixStream::connect(socket).await.map_err(|cause| lost(&plain(&cause)))?;
+    let exchange = async {
+        let (mut sender, connection) = h2::client::handshake(stream).await?;
+        let head = Request::post(format!("http://localhost{}", M::PATH)).header("content-type", CONTENT_TYPE);
+        let (response, mut stream) =
+            sender.send_request(head.header("te", "trailers").body(()).expect("the head is valid"), false)?;
+        stream.send_data(frame(request), true)?;
+        let read = async {
+            let (head, mut body) = response.await?.into_parts();
+            Ok::<_, h2::Error>((receive(&mut body).await, body.trailers().await?.unwrap_or(head.headers)))
+        };
+        let mut read = std::pin::pin!(read);
+        tokio::select! {
+            biased;
+            outcome = &mut read => return outcome,
+            _ = connection => {}
+        }
+        read.await
+    };
+    let (message, trailers) = exchange.await.map_err(|error| lost(&error))?;
+    let text = |name| percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy();
+    match text("grpc-status").parse() {
+        Ok(0) => M::Response::decode(message?).map_err(|error| Code::INTERNAL.because(error)),
+        Ok(code) => Err(Code(code).because(text("grpc-message"))),
+        Err(_) => Err(lost(&"the response has no status")),
+    }
+}

@@ -1,0 +1,28 @@
+//! Gives the pods of Kubernetes volumes that many nodes can write at once. See ADR 0066.
+//!
+//! A driver of the Container Storage Interface (CSI, version 1.12) has three parts, each a process of its own:
+//!
+//! - The [`Controller`] creates, expands, copies and deletes volumes. A volume is a directory with a quota.
+//! - The [`Mounter`] starts one mount process for each volume that its node uses, and starts it again if it dies.
+//! - The [`NodePlugin`] serves the kubelet. It calls the mounter, and binds mounts into pods. It has no key.
+//!
+//! The controller and the node plugin keep no state, so they can be killed at any time. Each call completes what an earlier one has begun.
+//!
+//! Deliberately absent: a client of Kubernetes, and the rights of an administrator.
+
+mod binding;
+mod controller;
+pub mod grpc;
+mod identity;
+pub mod message;
+mod mounter;
+mod node_plugin;
+mod running;
+mod secret;
+mod volume_id;
+
+pub use controller::Controller;
+pub use identity::DRIVER_NAME;
+pub use mounter::Mounter;
+pub use node_plugin::NodePlugin;
+pub use secret::Secret;

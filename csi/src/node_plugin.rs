@@ -1,0 +1,181 @@
+//! The Node service of CSI: has the [mounter](crate::Mounter) stage volumes, and binds them into pods.
+
+use crate::binding::{self, MountOptions, Staging, absolute, is_dead, shows_volume};
+use crate::grpc::{self, Call, Code, Status, required};
+use crate::message::{
+    Capabilities, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats, NodeInfo, NodePublishVolume,
+    NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe, VolumeCondition, VolumeStats, VolumeUsage,
+};
+use crate::running::RunningCalls;
+use crate::volume_id::VolumeId;
+use bytes::Bytes;
+use dfs_client::World;
+use dfs_client::failure::{Failure, plain};
+use dfs_client::local_file::blocking;
+use dfs_mount::MountPoint;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+const STAGE_UNSTAGE_VOLUME: i32 = 1;
+const GET_VOLUME_STATS: i32 = 2;
+const VOLUME_CONDITION: i32 = 4;
+const SINGLE_NODE_MULTI_WRITER: i32 = 5;
+const VOLUME_MOUNT_GROUP: i32 = 6;
+
+const UNIT_BYTES: i32 = 1;
+const UNIT_INODES: i32 = 2;
+
+/// Serves the kubelet of one node. It has no state and no key, and no mount depends on it.
+pub struct NodePlugin {
+    world: World,
+    name: String,
+    /// The socket of the mounter.
+    mounter: PathBuf,
+    running: RunningCalls,
+}
+
+impl NodePlugin {
+    /// Serves calls on a Unix socket for ever. `name` is that of the node, and `mounter` the socket of its mounter.
+    ///
+    /// # Errors
+    /// The socket cannot be created.
+    pub async fn serve(world: &World, socket: &Path, name: String, mounter: PathBuf) -> Result<(), Failure> {
+        let plugin = NodePlugin { world: world.clone(), name, mounter, running: RunningCalls::default() };
+        grpc::serve(socket, async |call| plugin.handle(call).await).await
+    }
+
+    async fn handle(&self, call: Call) -> Result<Bytes, Status> {
+        match call.path.as_str() {
+            NodeGetCapabilities::PATH => {
+                let all = [
+                    STAGE_UNSTAGE_VOLUME,
+                    GET_VOLUME_STATS,
+                    VOLUME_CONDITION,
+                    SINGLE_NODE_MULTI_WRITER,
+                    VOLUME_MOUNT_GROUP,
+                ];
+                call.run::<NodeGetCapabilities>(async |_| Ok(Capabilities::of(&all))).await
+            }
+            NodeGetInfo::PATH => call.run::<NodeGetInfo>(async |_| Ok(NodeInfo { node_id: self.name.clone() })).await,
+            NodeStageVolume::PATH => call.run(async |request: NodeStageVolume| self.stage(request).await).await,
+            NodeUnstageVolume::PATH => call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await,
+            NodePublishVolume::PATH => call.run(async |request: NodePublishVolume| self.publish(request).await).await,
+            NodeUnpublishVolume::PATH => {
+                call.run(async |request: NodeUnpublishVolume| self.unpublish(request).await).await
+            }
+            NodeGetVolumeStats::PATH => call.run(async |request: NodeGetVolumeStats| self.stats(request).await).await,
+            _ => crate::identity::handle(call).await,
+        }
+    }
+
+    async fn check_mounter(&self) -> Result<(), Status> {
+        let absent = |status| {
+            Code::UNAVAILABLE.because(format_args!("the mounter of the node {} is not running: {status}", self.name))
+        };
+        grpc::call(&self.mounter, &Probe {}).await.map_err(absent)
+    }
+
+    async fn stage(&self, request: NodeStageVolume) -> Result<(), Status> {
+        self.check_mounter().await?;
+        grpc::call(&self.mounter, &request).await
+    }
+
+    async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
+        let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
+        let Err(absent) = self.check_mounter().await else { return grpc::call(&self.mounter, &request).await };
+        // A dead mount has nothing to store, so no pod has to wait for a mounter.
+        let _turn = self.running.begin(&request.staging_target_path)?;
+        blocking(&self.world, move || if staging.is_live()? { Err(absent) } else { binding::detach(&staging.path) })
+            .await?
+    }
+
+    async fn publish(&self, request: NodePublishVolume) -> Result<(), Status> {
+        let NodePublishVolume { volume_id, staging_target_path, target_path, volume_capability, readonly } = request;
+        let (target, options) = (absolute("target path", &target_path)?, MountOptions::of(volume_capability.as_ref())?);
+        let (staging, volume) = (Staging::new(&volume_id, &staging_target_path)?, VolumeId::parse(&volume_id)?);
+        let (_turn, checked) = (self.running.begin(&target_path)?, staging.clone());
+        if !blocking(&self.world, move || checked.is_live()).await?? {
+            self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability }).await?;
+        }
+        let is_read_only = readonly || options.is_read_only;
+        let group = options.group.filter(|_| volume.origin.is_some() && !is_read_only);
+        blocking(&self.world, move || publish(&staging, &target, is_read_only, group)).await?
+    }
+
+    async fn unpublish(&self, request: NodeUnpublishVolume) -> Result<(), Status> {
+        required("id of the volume", &request.volume_id)?;
+        let (target, _turn) =
+            (absolute("target path", &request.target_path)?, self.running.begin(&request.target_path)?);
+        blocking(&self.world, move || binding::remove_target(&target)).await?
+    }
+
+    async fn stats(
+        &self,
+        NodeGetVolumeStats { volume_id, volume_path }: NodeGetVolumeStats,
+    ) -> Result<VolumeStats, Status> {
+        required("id of the volume", &volume_id)?;
+        // This can wait for the cluster, and must not delay the end of a pod.
+        let _turn = self.running.begin(format_args!("the usage of {}", required("path", &volume_path)?))?;
+        blocking(&self.world, move || {
+            let mount = MountPoint::find(Path::new(&volume_path)).filter(|mount| shows_volume(mount, &volume_id));
+            mount
+                .map(|mount| stats(&mount))
+                .ok_or_else(|| Code::NOT_FOUND.because(format_args!("the volume is not mounted on {volume_path}")))
+        })
+        .await?
+    }
+}
+
+fn publish(staging: &Staging, target: &Path, is_read_only: bool, group: Option<u32>) -> Result<(), Status> {
+    match staging.mount_on(target)? {
+        Some(mount) if mount.is_read_only() != is_read_only => {
+            return Err(Code::ALREADY_EXISTS
+                .because(format_args!("the volume is mounted on {} with other options", target.display())));
+        }
+        Some(mount) if !is_dead(&mount) => return Ok(()),
+        Some(_) => {}
+        None => {
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
+            created.map_err(|cause| Failure::local_file("create", target, &cause))?;
+        }
+    }
+    if let Some(group) = group {
+        set_first_group(&staging.path, group)
+            .map_err(|cause| Failure::local_file("set the group of", &staging.path, &cause))?;
+    }
+    staging.bind(Path::new("/"), target, is_read_only)
+}
+
+/// Gives the root of a volume a group, unless it has one. New files inherit it, and no existing file is changed.
+fn set_first_group(root: &Path, group: u32) -> std::io::Result<()> {
+    if root.metadata()?.gid() == 0 { std::os::unix::fs::chown(root, None, Some(group)) } else { Ok(()) }
+}
+
+fn stats(mount: &MountPoint) -> VolumeStats {
+    let abnormal = |message: String| VolumeCondition { abnormal: true, message };
+    let space = match rustix::fs::statvfs(mount.path()) {
+        Ok(space) => space,
+        Err(errno) => {
+            let cause = if is_dead(mount) { "its mount process has died".to_owned() } else { plain(&errno.into()) };
+            return VolumeStats {
+                usage: Vec::new(),
+                volume_condition: abnormal(format!("the volume does not respond: {cause}")),
+            };
+        }
+    };
+    let usage = |unit, total: u64, available: u64| {
+        let [total, available] = [total, available].map(|number| number.try_into().unwrap_or(i64::MAX));
+        VolumeUsage { available, total, used: (total - available).max(0), unit }
+    };
+    let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+    let volume_condition = match (space.f_bavail, space.f_ffree) {
+        (0, _) => abnormal("the volume is full; delete files, or expand its claim".to_owned()),
+        (_, 0) => abnormal("the volume has as many files as its StorageClass allows".to_owned()),
+        _ => VolumeCondition { abnormal: false, message: "the volume works".to_owned() },
+    };
+    let usage = vec![
+        usage(UNIT_BYTES, bytes(space.f_blocks), bytes(space.f_bavail)),
+        usage(UNIT_INODES, space.f_files, space.f_ffree),
+    ];
+    VolumeStats { usage, volume_condition }
+}

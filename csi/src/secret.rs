@@ -1,0 +1,99 @@
+//! The client file in a Secret of Kubernetes.
+//!
+//! A Secret is read-only, and others may be able to read it. So clients use a private copy, into which they write renewed certificates. A
+//! changed Secret gets a new copy at its next use.
+
+use crate::grpc::{Code, Status};
+use crate::volume_id::digest;
+use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::{remaining, utc};
+use dfs_client::{Client, ClientError, ClientSettings, World, local_file};
+use std::cell::RefCell;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The log has warnings from this long before the certificate of the Secret expires.
+const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a call waits for the cluster. The callers of CSI try again by themselves.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A client file that Kubernetes provides.
+pub struct Secret {
+    pub(crate) world: World,
+    path: PathBuf,
+    /// The directory for the copies, and for other state of this process.
+    pub(crate) state: PathBuf,
+    /// The present copy, and its client.
+    present: RefCell<Option<(PathBuf, Client)>>,
+}
+
+impl Secret {
+    /// Uses the client file `path`, which is not read yet. Creates the private directory `state`.
+    ///
+    /// # Errors
+    /// That directory cannot be created.
+    pub fn new(world: &World, path: PathBuf, state: PathBuf) -> Result<Secret, Failure> {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&state);
+        let state = created
+            .and_then(|()| state.canonicalize())
+            .map_err(|cause| Failure::local_file("create", &state, &cause))?;
+        Ok(Secret { world: world.clone(), path, state, present: RefCell::default() })
+    }
+
+    pub(crate) fn client(&self) -> Result<Client, Status> {
+        Ok(self.open()?.1)
+    }
+
+    /// Returns the private copy, and a client that uses it.
+    pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
+        self.try_open().map_err(|failure| {
+            Code::FAILED_PRECONDITION.because(format_args!(
+                "the Secret of the driver is wrong: {failure}; apply the output of `dfs-cli csi setup`"
+            ))
+        })
+    }
+
+    fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
+        let text = std::fs::read(&self.path).map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        let copy = self.state.join(format!("client-{}.toml", digest(&text)));
+        if let Some(present) = self.present.borrow().as_ref().filter(|(path, _)| *path == copy) {
+            return Ok(present.clone());
+        }
+        ClusterFile::find(&self.path).map_err(ClientError::from)?;
+        if !copy.exists() {
+            local_file::replace(&copy, &text, 0o600)?;
+        }
+        let settings = ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
+        let client = Client::from_file(&self.world, &copy, settings)?;
+        self.present.replace(Some((copy.clone(), client.clone())));
+        Ok((copy, client))
+    }
+
+    /// Warns regularly if the Secret is wrong, or expires soon. A new pod starts with that certificate, not with a renewed one.
+    pub(crate) async fn watch(&self) -> ! {
+        loop {
+            match self.open().map(|_| expiry(&self.path)) {
+                Err(status) => tracing::warn!("{status}"),
+                Ok(Some(end)) if remaining(end, self.world.wall_clock.now()) < EXPIRY_WARNING => {
+                    tracing::warn!(
+                        "the certificate in the Secret is valid until {} UTC; apply the output of `dfs-cli csi setup` again",
+                        utc(end)
+                    );
+                }
+                Ok(_) => {}
+            }
+            tokio::time::sleep(WARNING_INTERVAL).await;
+        }
+    }
+}
+
+fn expiry(path: &Path) -> Option<dfs_client::WallTime> {
+    use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
+    let file = ClusterFile::find(path).ok()?;
+    let (ca, certificate, key) =
+        (file.ca.read(Authority).ok()?, file.certificate.read(Certificate).ok()?, file.key.read(Key).ok()?);
+    Some(dfs_client::Identity::from_pem(&ca, &certificate, &key).ok()?.expires())
+}

@@ -1,0 +1,159 @@
+//! The ids of volumes and snapshots, and the names that they get in the cluster.
+//!
+//! | | id |
+//! |---|---|
+//! | a volume that the controller has created | `CLUSTER:INODE:DIRECTORY` |
+//! | a static volume | `dfs:DIRECTORY` |
+//! | a snapshot | `VOLUME@NAME` |
+
+use crate::grpc::{Code, Status, required};
+use dfs_client::{Client, ClientError, FileName, InodeId};
+use dfs_core::checksum::Digest;
+use dfs_core::id::ClusterId;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{DirectoryInfo, ListEntry, SnapshotInfo};
+use std::fmt;
+
+/// Names a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VolumeId {
+    pub(crate) directory: FileName,
+    /// The identity of that directory, so that the id never names a later one. A static volume has none.
+    pub(crate) origin: Option<(ClusterId, InodeId)>,
+}
+
+/// Names a snapshot of a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotId {
+    pub(crate) volume: VolumeId,
+    pub(crate) name: String,
+}
+
+impl VolumeId {
+    /// Parses an id. A text with another form names no volume, so the error is [`Code::NOT_FOUND`].
+    pub(crate) fn parse(text: &str) -> Result<VolumeId, Status> {
+        let parse = |text: &str| match text.split_once(':')? {
+            ("dfs", directory) => Some(VolumeId { directory: directory.trim_matches('/').parse().ok()?, origin: None }),
+            (cluster, rest) => {
+                let (inode, directory) = rest.split_once(':')?;
+                let origin = Some((cluster.parse().ok()?, inode.parse().ok()?));
+                Some(VolumeId { directory: directory.parse().ok()?, origin })
+            }
+        };
+        parse(required("id of the volume", text)?).ok_or_else(|| {
+            Code::NOT_FOUND.because(format_args!("{text} names no volume; the handle of a static one is dfs:DIRECTORY"))
+        })
+    }
+
+    /// Returns the directory of the volume, or `None` if it is gone.
+    pub(crate) async fn find(&self, client: &Client) -> Result<Option<DirectoryInfo>, Status> {
+        if let Some((wanted, _)) = self.origin
+            && let found = cluster_of(client).await?
+            && found != wanted
+        {
+            let message = format_args!("the volume is in the cluster {wanted}, but the Secret is for {found}");
+            return Err(Code::FAILED_PRECONDITION.because(message));
+        }
+        Ok(match client.tree().find(self.directory.clone()).await? {
+            Some(ListEntry::Directory(info)) if self.origin.is_none_or(|(_, inode)| inode == info.inode) => Some(info),
+            _ => None,
+        })
+    }
+
+    /// Like [`VolumeId::find`], and fails if the volume is gone.
+    pub(crate) async fn open(&self, client: &Client) -> Result<DirectoryInfo, Status> {
+        let gone = || {
+            Code::NOT_FOUND.because(format_args!(
+                "the directory {} of the volume was deleted or moved, or never existed",
+                self.directory
+            ))
+        };
+        self.find(client).await?.ok_or_else(gone)
+    }
+}
+
+impl SnapshotId {
+    /// Like [`VolumeId::parse`].
+    pub(crate) fn parse(text: &str) -> Result<SnapshotId, Status> {
+        let parts = required("id of the snapshot", text)?.rsplit_once('@');
+        let id = parts.and_then(|(volume, name)| {
+            Some(SnapshotId { volume: VolumeId::parse(volume).ok()?, name: name.to_owned() })
+        });
+        id.ok_or_else(|| Code::NOT_FOUND.because(format_args!("{text} names no snapshot; the form is VOLUME@NAME")))
+    }
+
+    /// Returns the snapshot, or `None` if it is gone.
+    pub(crate) async fn find(&self, client: &Client) -> Result<Option<SnapshotInfo>, Status> {
+        if self.volume.find(client).await?.is_none() {
+            return Ok(None);
+        }
+        Ok(self.volume.snapshots(client).list().await?.into_iter().find(|info| info.name == self.name))
+    }
+}
+
+impl VolumeId {
+    pub(crate) fn snapshots(&self, client: &Client) -> dfs_client::Snapshots {
+        client.snapshots(Some(self.directory.clone()))
+    }
+}
+
+impl fmt::Display for VolumeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let directory = String::from_utf8_lossy(self.directory.as_bytes());
+        match self.origin {
+            Some((cluster, inode)) => write!(f, "{cluster}:{inode}:{directory}"),
+            None => write!(f, "dfs:{directory}"),
+        }
+    }
+}
+
+impl fmt::Display for SnapshotId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.volume, self.name)
+    }
+}
+
+/// Returns the id of the cluster of a client.
+pub(crate) async fn cluster_of(client: &Client) -> Result<ClusterId, ClientError> {
+    match client.cluster_id() {
+        Some(id) => Ok(id),
+        None => Ok(client.admin().who_leads().await?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id),
+    }
+}
+
+/// Returns 128 bits of the SHA-256 of a text, in hexadecimal.
+pub(crate) fn digest(text: impl AsRef<[u8]>) -> String {
+    Digest::of(text.as_ref()).to_string()[..32].to_owned()
+}
+
+/// Returns the name in the cluster for a volume or snapshot. CSI allows any text; those of Kubernetes stay as they are.
+pub(crate) fn plain_name(name: &str) -> Result<String, Status> {
+    let is_plain = SnapshotInfo::check_name(required("name", name)?).is_ok();
+    Ok(if is_plain { name.to_owned() } else { format!("csi-{}", digest(name)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_read_as_they_were_written() {
+        for origin in [None, Some((ClusterId(7), InodeId(17)))] {
+            let volume = VolumeId { directory: "a@b/c:d é".parse().unwrap(), origin };
+            let snapshot = SnapshotId { volume: volume.clone(), name: "s:1".to_owned() };
+            assert_eq!(VolumeId::parse(&volume.to_string()), Ok(volume));
+            assert_eq!(SnapshotId::parse(&snapshot.to_string()), Ok(snapshot));
+        }
+        for wrong in ["projects", "dfs:", "dfs:/", "dfs:a/../b", "x:1:a", "0000000000000007:x:a"] {
+            assert_eq!(VolumeId::parse(wrong).unwrap_err().code, Code::NOT_FOUND, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn no_name_leaves_its_directory() {
+        assert_eq!(plain_name("pvc-1").unwrap(), "pvc-1");
+        for name in ["..", "../a", "a/b", ".snapshots", "a+b", &"a".repeat(128)] {
+            assert_eq!(plain_name(name).unwrap(), format!("csi-{}", digest(name)));
+        }
+    }
+}

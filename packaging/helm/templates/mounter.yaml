@@ -1,0 +1,36 @@
+{{- $labels := include "dfs.labels" (list .Release.Name "mounter") }}
+{{- $kubelet := include "dfs.kubeletDir" . }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ .Release.Name }}-mounter
+  namespace: {{ .Release.Namespace }}
+spec:
+  # All mounts of a node end with this pod. So an upgrade leaves it alone; delete it when its node is drained.
+  updateStrategy: {type: OnDelete}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "dfs.nodePod" . | nindent 6 }}
+      # A mount needs to see the processes that use it, and must not depend on the network of the pods.
+      hostPID: true
+      hostNetwork: true
+      terminationGracePeriodSeconds: {{ .Values.mounter.terminationGracePeriodSeconds }}
+      containers:
+        - name: mounter
+          image: {{ .Values.image | quote }}
+          imagePullPolicy: {{ .Values.imagePullPolicy }}
+          command: [dfs-cli, csi, mounter, --socket=/csi/mounter.sock, --secret=/secret/client.toml, --state-dir=/csi/mounter]
+          resources: {{ toJson .Values.mounter.resources }}
+          securityContext: {privileged: true, runAsUser: 0}
+          volumeMounts:
+            - {name: plugin, mountPath: /csi}
+            - {name: secret, mountPath: /secret, readOnly: true}
+            - {name: kubelet, mountPath: {{ quote $kubelet }}, mountPropagation: Bidirectional}
+      volumes:
+        - {name: kubelet, hostPath: {path: {{ quote $kubelet }}, type: Directory}}
+        - {name: plugin, hostPath: {path: {{ include "dfs.pluginDir" . | quote }}, type: DirectoryOrCreate}}
+        - {name: secret, secret: {secretName: dfs-csi-mounter, defaultMode: 256, optional: true}}

@@ -1,0 +1,235 @@
+//! Promises 230 to 233: volumes for Kubernetes.
+
+mod kubelet;
+
+use super::{is_skipped, lacks_root};
+use crate::cluster::{Cluster, bytes, wait_until};
+use dfs_csi::grpc::Code;
+use dfs_csi::message::*;
+use kubelet::{Kubelet, Manner, PARTS, capability, size};
+use rustix::process::{Signal, kill_process};
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+fn start(cluster: impl FnOnce() -> Arc<Cluster>, class: &str) -> Option<Kubelet> {
+    (!lacks_root() && !is_skipped(&[])).then(|| Kubelet::start(cluster(), class))
+}
+
+fn deletion_of(volume: &str) -> DeleteVolume {
+    DeleteVolume { volume_id: volume.to_owned() }
+}
+
+/// Takes a volume through all calls.
+fn live(kubelet: &Kubelet) {
+    let (volume, content) = (kubelet.create("first", None), bytes(300_000, 1));
+    let pod = kubelet.start_pod(&volume, "pod");
+    assert_eq!(pod.metadata().unwrap().mode() & 0o7777, 0o2777);
+    fs::create_dir(pod.join("d")).and_then(|()| fs::write(pod.join("d/file"), &content)).unwrap();
+    fs::hard_link(pod.join("d/file"), pod.join("link")).unwrap();
+    let expanded = kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range: size(16 << 20) });
+    assert_eq!(expanded.capacity_bytes, 16 << 20);
+    let snapshot_id = kubelet
+        .call(&CreateSnapshot { source_volume_id: volume.clone(), name: format!("of-{}", kubelet.class) })
+        .snapshot
+        .snapshot_id;
+    fs::write(pod.join("later"), "later").unwrap();
+    let of_snapshot = ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
+    let of_volume = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
+    for (name, source) in [("restored", of_snapshot), ("cloned", of_volume)] {
+        let copy = kubelet.create(name, Some(source));
+        let manner = kubelet.manner.replace(Manner::Once);
+        let root = kubelet.start_pod(&copy, name);
+        assert!(fs::read(root.join("link")).unwrap() == content);
+        assert_eq!(
+            (root.join("d/file").metadata().unwrap().nlink(), root.join("later").exists()),
+            (2, name == "cloned")
+        );
+        kubelet.end_pod(&copy, name);
+        kubelet.call(&deletion_of(&copy));
+        kubelet.manner.set(manner);
+    }
+    kubelet.end_pod(&volume, "pod");
+    kubelet.fails(&deletion_of(&volume), Code::FAILED_PRECONDITION, "delete its snapshots first");
+    kubelet.call(&DeleteSnapshot { snapshot_id });
+    kubelet.call(&deletion_of(&volume));
+    assert_eq!(kubelet.cluster.json(&["stat", &kubelet.class])["entries"], 0, "a draft or a volume is left");
+    assert_eq!(kubelet.mounts(), [""; 0]);
+}
+
+/// Tests promise A230 (`docs/PROMISES.md`).
+#[test]
+fn each_call_can_be_made_twice_and_two_at_once() {
+    let Some(kubelet) = start(Cluster::shared, "csi-twice") else { return };
+    kubelet.manner.set(Manner::Repeated);
+    live(&kubelet);
+}
+
+/// Tests promise A230 (`docs/PROMISES.md`).
+#[test]
+fn each_call_completes_what_a_killed_one_has_begun() {
+    let Some(kubelet) = start(Cluster::shared, "csi-killed") else { return };
+    kubelet.manner.set(Manner::Interrupted);
+    live(&kubelet);
+}
+
+/// Tests promise A231 (`docs/PROMISES.md`).
+#[test]
+fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
+    let Some(kubelet) = start(Cluster::shared, "csi-restarts") else { return };
+    let volume = kubelet.create("v", None);
+    let (writer, reader) = (kubelet.start_pod(&volume, "writer"), kubelet.path("kubelet/reader"));
+    kubelet.call(&NodePublishVolume { readonly: true, ..kubelet.publishing_of(&volume, "reader") });
+    let mut file = File::create(writer.join("file")).unwrap();
+    for part in PARTS {
+        kubelet.kill(part);
+        file.write_all(b"x").and_then(|()| file.sync_all()).unwrap();
+    }
+    drop(file);
+    // The first mount dies without a mounter, and the second one with it.
+    for round in 1..=2 {
+        kubelet.kill_mount(&volume);
+        kubelet.start_parts();
+        wait_until("both pods have the volume", || {
+            [&writer, &reader].iter().all(|pod| fs::read(pod.join("file")).is_ok_and(|it| it == b"xxx"))
+        });
+        fs::write(writer.join("new"), "").unwrap();
+        assert_eq!(fs::write(reader.join("new"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+        assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
+    }
+    // Pods also end without a mounter and with a dead mount.
+    kubelet.kill("mounter");
+    kubelet.kill_mount(&volume);
+    kubelet.fails(
+        &kubelet.publishing_of(&volume, "late"),
+        Code::UNAVAILABLE,
+        "the mounter of the node oak is not running",
+    );
+    kubelet.unpublish(&volume, "reader");
+    kubelet.end_pod(&volume, "writer");
+    kubelet.start_parts();
+    assert_eq!(kubelet.mounts(), [""; 0]);
+    assert!(
+        !fs::read_dir(kubelet.path("mounter"))
+            .unwrap()
+            .any(|entry| entry.unwrap().path().extension().unwrap() == "volume")
+    );
+}
+
+/// Tests promise A232 (`docs/PROMISES.md`).
+#[test]
+fn a_stale_id_and_a_static_volume_delete_nothing() {
+    let Some(kubelet) = start(Cluster::shared, "csi-ids") else { return };
+    let (stale, cluster) = (kubelet.create("v", None), &kubelet.cluster);
+    kubelet.call(&deletion_of(&stale));
+    let volume = kubelet.create("v", None);
+    cluster.put("csi-ids/v/file", b"new");
+    kubelet.call(&deletion_of(&stale));
+    kubelet.fails(&kubelet.staging_of(&stale), Code::NOT_FOUND, "was deleted or moved");
+    kubelet.fails(
+        &ControllerExpandVolume { volume_id: stale.clone(), capacity_range: size(1 << 30) },
+        Code::NOT_FOUND,
+        "was deleted",
+    );
+    kubelet.fails(&CreateSnapshot { source_volume_id: stale, name: "s".to_owned() }, Code::NOT_FOUND, "was deleted");
+    let (own, rest) = volume.split_once(':').unwrap();
+    kubelet.fails(
+        &deletion_of(&format!("{}:{rest}", "1".repeat(own.len()))),
+        Code::FAILED_PRECONDITION,
+        "but the Secret is for",
+    );
+    assert_eq!(cluster.get("csi-ids/v/file"), b"new");
+
+    // A deleted volume comes back from the trash under its old id.
+    kubelet.call(&deletion_of(&volume));
+    cluster.run(&["undelete", "-r", "csi-ids/v"]).succeeds();
+    assert_eq!(fs::read(kubelet.start_pod(&volume, "undeleted").join("file")).unwrap(), b"new");
+
+    cluster.put("csi-ids/shared/file", b"old");
+    kubelet.fails(&kubelet.claim("shared", None), Code::ALREADY_EXISTS, "is not this volume");
+    kubelet.call(&NodePublishVolume {
+        volume_capability: capability("2000"),
+        ..kubelet.publishing_of("dfs:csi-ids/shared", "static")
+    });
+    assert_eq!(kubelet.path("kubelet/static").metadata().unwrap().gid(), 0);
+    kubelet.fails(&kubelet.publishing_of(&volume, "static"), Code::ALREADY_EXISTS, "another volume");
+    kubelet.call(&deletion_of("dfs:csi-ids/shared"));
+    assert_eq!(fs::read(kubelet.path("kubelet/static/file")).unwrap(), b"old");
+}
+
+#[test]
+fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
+    let Some(kubelet) = start(Cluster::shared, "csi-limits") else { return };
+    let mut claim = CreateVolume { capacity_range: size(1 << 20), ..kubelet.claim("v", None) };
+    claim.parameters.extend([("copies", "2"), ("files", "10")].map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let volume_id = kubelet.call(&claim).volume.volume_id;
+    for (pod, group) in [("first", "2000"), ("second", "3000")] {
+        kubelet.call(&NodePublishVolume {
+            volume_capability: capability(group),
+            ..kubelet.publishing_of(&volume_id, pod)
+        });
+    }
+    let pod = kubelet.path("kubelet/second");
+    fs::write(pod.join("file"), bytes(1 << 20, 1)).unwrap();
+    assert_eq!(pod.join("file").metadata().unwrap().gid(), 2000);
+    assert_eq!(kubelet.cluster.json(&["stat", "csi-limits/v/file"])["replication"], 2);
+    let write_more =
+        || File::create(pod.join("more")).and_then(|mut file| file.write_all(b"x").and_then(|()| file.sync_all()));
+    assert_eq!(write_more().unwrap_err().kind(), ErrorKind::QuotaExceeded);
+    let request = NodeGetVolumeStats { volume_id: volume_id.clone(), volume_path: pod.display().to_string() };
+    wait_until("the volume is reported as full", || {
+        kubelet.call(&request).volume_condition.message.contains("is full")
+    });
+    assert_eq!(Vec::from_iter(kubelet.call(&request).usage.iter().map(|usage| usage.total)), [1 << 20, 10]);
+    let source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume_id.clone() }) };
+    kubelet.fails(
+        &CreateVolume { capacity_range: size(1000), ..kubelet.claim("small", Some(source)) },
+        Code::OUT_OF_RANGE,
+        "at least that size",
+    );
+    kubelet.call(&ControllerExpandVolume { volume_id, capacity_range: size(2 << 20) });
+    wait_until("the pod has more room", || write_more().is_ok());
+
+    kubelet.fails(
+        &CreateVolume { parameters: [("directory".into(), "csi-other".into())].into(), ..claim.clone() },
+        Code::PERMISSION_DENIED,
+        "lacks the right",
+    );
+    kubelet.fails(
+        &CreateVolume { parameters: [("copy".into(), "2".into())].into(), ..claim.clone() },
+        Code::INVALID_ARGUMENT,
+        "the parameters are",
+    );
+    claim.volume_capabilities[0].block = Some(());
+    kubelet.fails(&claim, Code::INVALID_ARGUMENT, "block volumes");
+    fs::write(kubelet.path("dfs-csi-controller"), "wrong").unwrap();
+    kubelet.fails(&kubelet.claim("w", None), Code::FAILED_PRECONDITION, "the Secret of the driver is wrong");
+    kubelet.apply_secrets();
+    kubelet.create("w", None);
+}
+
+/// Tests promise A233 (`docs/PROMISES.md`).
+#[test]
+fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
+    let Some(kubelet) = start(|| Cluster::start(1, 3).into(), "csi") else { return };
+    let [busy, idle] = ["busy", "idle"].map(|name| kubelet.create(name, None));
+    kubelet.start_pod(&idle, "idle");
+    let path = kubelet.start_pod(&busy, "busy").join("report");
+    // A file of this process would make each child of another test wait for the cluster.
+    let mut writer = Command::new("tee").arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    let (mut input, leader) = (writer.stdin.take().unwrap(), kubelet.cluster.process("metadata-1"));
+    input.write_all(b"o").unwrap();
+    wait_until("the file is open", || path.metadata().is_ok_and(|file| file.len() == 1));
+    kill_process(leader, Signal::STOP).unwrap();
+    input.write_all(b"ne").unwrap();
+    kubelet.end_pod(&idle, "idle");
+    kubelet.unpublish(&busy, "busy");
+    kubelet.fails(&kubelet.unstaging_of(&busy), Code::UNAVAILABLE, "report is not stored");
+    kill_process(leader, Signal::CONT).unwrap();
+    drop(input);
+    assert!(writer.wait().unwrap().success());
+    wait_until("the volume is unstaged", || kubelet.try_call(&kubelet.unstaging_of(&busy)).is_ok());
+    assert_eq!((kubelet.cluster.get("csi/busy/report"), kubelet.mounts()), (b"one".to_vec(), Vec::new()));
+}

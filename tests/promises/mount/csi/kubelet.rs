@@ -1,0 +1,268 @@
+//! Plays Kubernetes: runs the parts of the driver, and calls them as the kubelet and the sidecars do.
+
+use crate::cluster::{Cluster, TIMEOUT, executable, wait_until, wait_within};
+use dfs_csi::grpc::{self, Code, Status};
+use dfs_csi::message::*;
+use rustix::mount::{MountPropagationFlags, UnmountFlags};
+use rustix::process::{Pid, Signal};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+
+pub const PARTS: [&str; 3] = ["controller", "mounter", "node"];
+const MULTI_NODE_MULTI_WRITER: EnumValue = EnumValue { value: 5 };
+
+/// How a call is made.
+#[derive(Clone, Copy, Debug)]
+pub enum Manner {
+    Once,
+    /// Twice at the same time, and then once more.
+    Repeated,
+    /// All parts are killed during the call, each time a little later, until it has succeeded. Then they are killed again.
+    Interrupted,
+}
+
+/// One node of Kubernetes with all parts of the driver.
+pub struct Kubelet {
+    pub cluster: Arc<Cluster>,
+    /// The directory of the StorageClass.
+    pub class: String,
+    pub manner: Cell<Manner>,
+    root: TempDir,
+    parts: RefCell<BTreeMap<&'static str, Child>>,
+    runtime: tokio::runtime::Runtime,
+}
+
+pub fn capability(group: &str) -> Option<VolumeCapability> {
+    let mount = MountVolume { volume_mount_group: group.to_owned(), ..MountVolume::default() };
+    Some(VolumeCapability { block: None, mount: Some(mount), access_mode: Some(MULTI_NODE_MULTI_WRITER) })
+}
+
+pub fn size(bytes: i64) -> Option<CapacityRange> {
+    Some(CapacityRange { required_bytes: bytes, limit_bytes: 0 })
+}
+
+impl Kubelet {
+    /// Runs `csi setup` for a directory, and starts the driver with its Secrets.
+    pub fn start(cluster: Arc<Cluster>, class: &str) -> Kubelet {
+        let (root, runtime) =
+            (TempDir::new().unwrap(), tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+        let kubelet = Kubelet {
+            cluster,
+            class: class.to_owned(),
+            manner: Cell::new(Manner::Once),
+            root,
+            parts: RefCell::default(),
+            runtime,
+        };
+        ["kubelet", "tmp"].iter().for_each(|name| fs::create_dir(kubelet.path(name)).unwrap());
+        // The directory of a real kubelet is a shared mount too.
+        rustix::mount::mount_bind(kubelet.path("kubelet"), kubelet.path("kubelet")).unwrap();
+        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::PRIVATE).unwrap();
+        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::SHARED).unwrap();
+        kubelet.apply_secrets();
+        kubelet.start_parts();
+        kubelet
+    }
+
+    pub fn apply_secrets(&self) {
+        let list: serde_json::Value =
+            serde_json::from_str(&self.cluster.run(&["csi", "setup", &self.class]).succeeds().stdout).unwrap();
+        for secret in list["items"].as_array().unwrap().iter().filter(|item| item["kind"] == "Secret") {
+            fs::write(
+                self.path(secret["metadata"]["name"].as_str().unwrap()),
+                secret["stringData"]["client.toml"].as_str().unwrap(),
+            )
+            .unwrap();
+        }
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    /// Starts the parts that do not run.
+    pub fn start_parts(&self) {
+        for part in PARTS.into_iter().filter(|part| !self.parts.borrow().contains_key(part)) {
+            let mut command = executable();
+            command.args(["csi", part, "--socket"]).arg(self.socket(part)).env("TMPDIR", self.path("tmp"));
+            match part {
+                "node" => command.args(["--name", "oak", "--mounter"]).arg(self.socket("mounter")),
+                _ => command
+                    .arg("--secret")
+                    .arg(self.path(&format!("dfs-csi-{part}")))
+                    .arg("--state-dir")
+                    .arg(self.path(part)),
+            };
+            let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
+            self.parts.borrow_mut().insert(part, command.stderr(log).spawn().unwrap());
+        }
+        for part in PARTS {
+            wait_until("the part serves", || self.runtime.block_on(grpc::call(&self.socket(part), &Probe {})).is_ok());
+        }
+    }
+
+    pub fn kill(&self, part: &str) {
+        if let Some(mut child) = self.parts.borrow_mut().remove(part) {
+            child.kill().and_then(|()| child.wait()).unwrap();
+        }
+    }
+
+    /// Kills the mount process of a volume, and waits until it has gone.
+    pub fn kill_mount(&self, volume: &str) {
+        let mut status = [0; 4096];
+        let length = rustix::fs::getxattr(self.staging(volume), "system.dfs.status", &mut status).unwrap();
+        let pid = str::from_utf8(&status[..length]).unwrap().split(' ').next().unwrap().parse().unwrap();
+        rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+        wait_until("the process has gone", || {
+            fs::read_dir(format!("/proc/{pid}/fd")).map_or(true, |mut open| open.next().is_none())
+        });
+    }
+
+    fn socket(&self, part: &str) -> PathBuf {
+        self.path(&format!("{part}.sock"))
+    }
+
+    fn socket_of<M: Method>(&self) -> PathBuf {
+        self.socket(if M::PATH.contains("Controller/") { "controller" } else { "node" })
+    }
+
+    /// Makes a call once. It is repeated only while another one for the same volume runs.
+    pub fn try_call<M: Method>(&self, request: &M) -> Result<M::Response, Status> {
+        let mut outcome = None;
+        wait_within(3 * TIMEOUT, "the earlier call ends", || {
+            let returned = outcome.insert(self.runtime.block_on(grpc::call(&self.socket_of::<M>(), request)));
+            !returned.as_ref().is_err_and(|status| status.code == Code::ABORTED)
+        });
+        outcome.unwrap()
+    }
+
+    #[track_caller]
+    pub fn fails<M: Method<Response: std::fmt::Debug>>(&self, request: &M, code: Code, text: &str) {
+        let status = self.try_call(request).unwrap_err();
+        assert!(status.code == code && status.message.contains(text) && !status.message.contains('\n'), "{status:?}");
+    }
+
+    /// Makes a call in the present manner. All responses must be the same.
+    #[track_caller]
+    pub fn call<M: Method<Response: PartialEq + std::fmt::Debug>>(&self, request: &M) -> M::Response {
+        let (socket, mut earlier) = (self.socket_of::<M>(), Vec::new());
+        match self.manner.get() {
+            Manner::Once => {}
+            Manner::Repeated => {
+                let both = self
+                    .runtime
+                    .block_on(async { tokio::join!(grpc::call(&socket, request), grpc::call(&socket, request)) });
+                earlier.extend([both.0, both.1]);
+            }
+            Manner::Interrupted => {
+                for time in std::iter::successors(Some(Duration::from_millis(2)), |time| Some(*time * 3 / 2)) {
+                    let outcome =
+                        self.runtime.block_on(async { tokio::time::timeout(time, grpc::call(&socket, request)).await });
+                    PARTS.iter().for_each(|part| self.kill(part));
+                    self.start_parts();
+                    assert!(time < TIMEOUT, "{} never ends", M::PATH);
+                    if let Ok(outcome) = outcome {
+                        earlier.push(outcome);
+                        break;
+                    }
+                }
+            }
+        }
+        let response = self.try_call(request).unwrap_or_else(|status| panic!("{}: {status}", M::PATH));
+        for outcome in
+            earlier.into_iter().filter(|outcome| !outcome.as_ref().is_err_and(|status| status.code == Code::ABORTED))
+        {
+            assert_eq!(outcome.as_ref(), Ok(&response), "{}", M::PATH);
+        }
+        response
+    }
+
+    /// Returns the request for a volume of 8 MiB.
+    pub fn claim(&self, name: &str, source: Option<ContentSource>) -> CreateVolume {
+        CreateVolume {
+            name: name.to_owned(),
+            capacity_range: size(8 << 20),
+            volume_capabilities: Vec::from_iter(capability("")),
+            parameters: [("directory".to_owned(), self.class.clone())].into(),
+            volume_content_source: source,
+        }
+    }
+
+    /// Creates a volume, and returns its id.
+    pub fn create(&self, name: &str, source: Option<ContentSource>) -> String {
+        self.call(&self.claim(name, source)).volume.volume_id
+    }
+
+    fn staging(&self, volume: &str) -> String {
+        self.path(&format!("kubelet/staging-{}", volume.replace([':', '/'], "-"))).display().to_string()
+    }
+
+    fn target(&self, pod: &str) -> String {
+        self.path(&format!("kubelet/{pod}")).display().to_string()
+    }
+
+    pub fn staging_of(&self, volume: &str) -> NodeStageVolume {
+        NodeStageVolume {
+            volume_id: volume.to_owned(),
+            staging_target_path: self.staging(volume),
+            volume_capability: capability(""),
+        }
+    }
+
+    pub fn unstaging_of(&self, volume: &str) -> NodeUnstageVolume {
+        NodeUnstageVolume { volume_id: volume.to_owned(), staging_target_path: self.staging(volume) }
+    }
+
+    pub fn publishing_of(&self, volume: &str, pod: &str) -> NodePublishVolume {
+        let NodeStageVolume { volume_id, staging_target_path, volume_capability } = self.staging_of(volume);
+        NodePublishVolume {
+            volume_id,
+            staging_target_path,
+            target_path: self.target(pod),
+            volume_capability,
+            readonly: false,
+        }
+    }
+
+    /// Stages and publishes a volume, and returns the directory that the pod gets.
+    pub fn start_pod(&self, volume: &str, pod: &str) -> PathBuf {
+        self.call(&self.staging_of(volume));
+        self.call(&self.publishing_of(volume, pod));
+        self.target(pod).into()
+    }
+
+    pub fn unpublish(&self, volume: &str, pod: &str) {
+        self.call(&NodeUnpublishVolume { volume_id: volume.to_owned(), target_path: self.target(pod) });
+        assert!(!Path::new(&self.target(pod)).exists());
+    }
+
+    pub fn end_pod(&self, volume: &str, pod: &str) {
+        self.unpublish(volume, pod);
+        self.call(&self.unstaging_of(volume));
+    }
+
+    /// Returns the directories on which volumes are mounted, once for each mount.
+    pub fn mounts(&self) -> Vec<String> {
+        let table = fs::read_to_string("/proc/self/mounts").unwrap();
+        let paths = table.lines().filter(|line| line.contains(" fuse.dfs ")).filter_map(|line| line.split(' ').nth(1));
+        paths.filter(|path| Path::new(path).starts_with(self.root.path())).map(str::to_owned).collect()
+    }
+}
+
+impl Drop for Kubelet {
+    fn drop(&mut self) {
+        PARTS.iter().for_each(|part| self.kill(part));
+        for path in self.mounts().into_iter().rev().map(PathBuf::from).chain([self.path("kubelet")]) {
+            let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);
+        }
+        if std::thread::panicking() {
+            eprintln!("{}", fs::read_to_string(self.path("log")).unwrap_or_default());
+        }
+    }
+}

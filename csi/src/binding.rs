@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 const SCRATCH_PREFIX: &str = "dfs-csi-bind-";
 /// The access modes of CSI that allow no writer.
 const READER_ONLY: [i32; 2] = [2, 3];
+/// The access mode that Kubernetes calls `ReadWriteOncePod`.
+const SINGLE_NODE_SINGLE_WRITER: i32 = 6;
 /// The mount options that `dfs-cli mount` has too.
 const PASSED: [&str; 5] = ["noexec", "local_excl", "inode_cache", "timeout", "bwlimit"];
 /// The mount options that make no difference.
@@ -28,6 +30,8 @@ const IGNORED: [&str; 7] = ["defaults", "rw", "noatime", "nodiratime", "relatime
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MountOptions {
     pub(crate) is_read_only: bool,
+    /// True if the volume may have only one target.
+    pub(crate) is_exclusive: bool,
     /// The `fsGroup` of the pod.
     pub(crate) group: Option<u32>,
     /// Further arguments of `dfs-cli mount`.
@@ -49,7 +53,8 @@ impl MountOptions {
         let group = group
             .map(|group| group.parse().map_err(|_| invalid("the group of the volume is no number")))
             .transpose()?;
-        let mut options = MountOptions { is_read_only: READER_ONLY.contains(&mode), group, arguments: Vec::new() };
+        let (is_read_only, is_exclusive) = (READER_ONLY.contains(&mode), mode == SINGLE_NODE_SINGLE_WRITER);
+        let mut options = MountOptions { is_read_only, is_exclusive, group, arguments: Vec::new() };
         for option in mount.mount_flags.iter().flat_map(|flags| flags.split(',')) {
             let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
             if name == "ro" {
@@ -78,7 +83,10 @@ pub(crate) struct Staging {
 impl Staging {
     pub(crate) fn new(volume_id: &str, path: &str) -> Result<Staging, Status> {
         let source = format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
-        Ok(Staging { path: absolute("staging path", path)?, source })
+        // The table of mounts has real paths. The directory itself may not respond.
+        let path = absolute("staging path", path)?;
+        let real = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        Ok(Staging { path: real().unwrap_or(path), source })
     }
 
     /// Returns the mount on `path`, if any. Fails if it is that of another volume.
@@ -96,20 +104,20 @@ impl Staging {
         Ok(self.mount_on(&self.path)?.is_some_and(|mount| !is_dead(&mount)))
     }
 
-    /// Returns all mounts of the volume that are not hidden. Those of a `subPath` show only a part of it.
-    pub(crate) fn mounts(&self) -> Vec<MountPoint> {
+    /// Returns the mounts of the volume in a table of mounts. Those of a `subPath` show only a part of it.
+    pub(crate) fn mounts(&self, table: &[MountPoint]) -> Vec<MountPoint> {
         let is_scratch =
             |path: &Path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()));
-        MountPoint::all()
-            .into_iter()
-            .filter(|mount| mount.source() == self.source && !is_scratch(mount.path()))
-            .collect()
+        let own = || table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()));
+        // Covering a `subPath` also puts a hidden mount inside its target. Pods control such a path, so it must never be used.
+        let is_inside = |path: &Path| own().any(|outer| path != outer.path() && path.starts_with(outer.path()));
+        own().filter(|mount| !is_inside(mount.path())).cloned().collect()
     }
 
     /// Binds the live mount on top of each dead one. Containers with the propagation `HostToContainer` then use it. They would keep the dead
     /// mount if that were removed first.
     pub(crate) fn cover_dead_mounts(&self) -> Result<(), Status> {
-        let dead = self.mounts().into_iter().filter(is_dead);
+        let dead = self.mounts(&MountPoint::all()).into_iter().filter(is_dead);
         let bind = |mount: MountPoint| self.bind(mount.root(), mount.path(), mount.is_read_only());
         // One target that fails does not stop the others.
         Vec::from_iter(dead.map(bind)).into_iter().collect()

@@ -17,6 +17,7 @@ mod identity;
 pub mod message;
 mod mounter;
 mod node_plugin;
+mod probe;
 mod running;
 mod secret;
 mod volume_id;

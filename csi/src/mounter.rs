@@ -3,14 +3,15 @@
 //! The node plugin calls it with the two staging methods of CSI, so both can have different releases. It keeps each request in a file.
 //! After a restart it continues with those volumes that still have a mount, dead or alive.
 
-use crate::binding::{self, MountOptions, Staging, ignore_absence};
+use crate::binding::{self, MountOptions, Staging, ignore_absence, is_dead};
 use crate::grpc::{self, Call, Code, Status};
 use crate::message::{Method, NodeStageVolume, NodeUnstageVolume};
+use crate::probe::MountProbes;
 use crate::running::RunningCalls;
 use crate::secret::Secret;
 use crate::volume_id::VolumeId;
 use bytes::Bytes;
-use dfs_client::failure::Failure;
+use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::{self, blocking};
 use dfs_core::backoff::Backoff;
 use dfs_mount::{MountPoint, MountStatus};
@@ -24,7 +25,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The time between two checks of a mount.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses between the tries to start a mount again.
 const RESTART_BACKOFF: Backoff = Backoff::new(1_000, 30_000);
 /// How long one call to unstage waits for files that are not stored yet.
@@ -38,9 +39,12 @@ pub struct Mounter {
     secret: Secret,
     /// The path of `dfs-cli`.
     program: PathBuf,
+    /// The directory with the requests of the staged volumes.
+    records: PathBuf,
     /// The staged volumes, by the source of their mounts.
     volumes: RefCell<BTreeMap<String, StagedVolume>>,
     running: RunningCalls,
+    probes: MountProbes,
 }
 
 #[derive(Clone, Debug)]
@@ -49,33 +53,42 @@ struct StagedVolume {
     staging: Staging,
     /// When it is checked next; absent while it is checked.
     due: Option<Instant>,
-    /// The number of checks that have failed in a row.
+    /// The number of starts that have failed in a row.
     failures: u32,
-    /// False if targets may still have dead mounts.
-    is_sound: bool,
+    /// Why the last check has failed. The log has each cause once.
+    fault: Option<Status>,
 }
 
 impl StagedVolume {
     fn new(request: NodeStageVolume) -> Result<StagedVolume, Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        Ok(StagedVolume { request, staging, due: Some(Instant::now()), failures: 0, is_sound: false })
+        Ok(StagedVolume { request, staging, due: Some(Instant::now()), failures: 0, fault: None })
+    }
+
+    fn options(&self) -> Result<MountOptions, Status> {
+        // Each pod has its own group.
+        Ok(MountOptions { group: None, ..MountOptions::of(self.request.volume_capability.as_ref())? })
     }
 }
 
 impl Mounter {
-    /// Creates a mounter that runs `program` as the user of `secret`, with the volumes of an earlier one.
+    /// Creates a mounter that runs `program` as the user of `secret`. It continues with the volumes that an earlier one has left in the
+    /// directory `records`.
     ///
     /// # Errors
-    /// The directory of its state cannot be read.
-    pub fn new(secret: Secret, program: PathBuf) -> Result<Mounter, Failure> {
-        let mut volumes = BTreeMap::new();
+    /// That directory cannot be created or read.
+    pub fn new(secret: Secret, program: PathBuf, records: PathBuf) -> Result<Mounter, Failure> {
+        let (mut volumes, table) = (BTreeMap::new(), MountPoint::all());
         let mut read = || -> std::io::Result<()> {
-            for entry in secret.state.read_dir()? {
+            std::fs::create_dir_all(&records)?;
+            for entry in records.read_dir()? {
                 let path = entry?.path();
                 if path.extension().is_some_and(|extension| extension == RECORD_EXTENSION) {
                     let request = NodeStageVolume::decode(&std::fs::read(&path)?[..]).ok();
                     // A volume without any mount was unstaged meanwhile, or the node has been restarted.
-                    match request.and_then(|it| StagedVolume::new(it).ok()).filter(|it| !it.staging.mounts().is_empty())
+                    match request
+                        .and_then(|it| StagedVolume::new(it).ok())
+                        .filter(|it| !it.staging.mounts(&table).is_empty())
                     {
                         Some(volume) => drop(volumes.insert(volume.staging.source.clone(), volume)),
                         None => std::fs::remove_file(path)?,
@@ -84,8 +97,9 @@ impl Mounter {
             }
             Ok(())
         };
-        read().map_err(|cause| Failure::local_file("read", &secret.state, &cause))?;
-        Ok(Mounter { secret, program, volumes: volumes.into(), running: RunningCalls::default() })
+        read().map_err(|cause| Failure::local_file("read", &records, &cause))?;
+        let (running, probes) = Default::default();
+        Ok(Mounter { secret, program, records, volumes: volumes.into(), running, probes })
     }
 
     /// Serves the node plugin on a Unix socket, and watches the mounts, for ever.
@@ -120,21 +134,23 @@ impl Mounter {
     }
 
     fn record_of(&self, staging: &Staging) -> PathBuf {
-        self.secret.state.join(&staging.source).with_extension(RECORD_EXTENSION)
+        self.records.join(&staging.source).with_extension(RECORD_EXTENSION)
     }
 
     async fn stage(&self, request: NodeStageVolume) -> Result<(), Status> {
         let volume = StagedVolume::new(request)?;
-        MountOptions::of(volume.request.volume_capability.as_ref())?;
-        let (_turn, record) =
-            (self.running.begin(&volume.request.staging_target_path)?, self.record_of(&volume.staging));
+        let (options, record) = (volume.options()?, self.record_of(&volume.staging));
+        let _turn = self.running.begin(&volume.request.staging_target_path)?;
+        let earlier = self.volumes.borrow().get(&volume.staging.source).map(StagedVolume::options).transpose()?;
+        if earlier.as_ref().is_some_and(|earlier| *earlier != options) {
+            return Err(Code::ALREADY_EXISTS.because("the volume is mounted on this node with other options"));
+        }
         // The record comes first, so that no mount is without one.
         local_file::replace(&record, &volume.request.encode_to_vec(), 0o600)?;
-        let started = self.revive(&volume).await;
-        let mut volumes = self.volumes.borrow_mut();
-        if started.is_ok() || !volume.staging.mounts().is_empty() {
-            volumes.entry(volume.staging.source.clone()).or_insert(volume);
-        } else if !volumes.contains_key(&volume.staging.source) {
+        let started = self.start_unless_live(&volume).await;
+        if started.is_ok() || earlier.is_some() || !volume.staging.mounts(&MountPoint::all()).is_empty() {
+            self.volumes.borrow_mut().entry(volume.staging.source.clone()).or_insert(volume);
+        } else {
             let _ = std::fs::remove_file(record);
         }
         started
@@ -156,21 +172,20 @@ impl Mounter {
     /// Fails if the mount of a volume still has changes after a while.
     async fn check_stored(&self, staging: &Staging) -> Result<(), Status> {
         let began = Instant::now();
+        let status = |staging: &Staging| Ok(staging.mount_on(&staging.path)?.as_ref().map(MountPoint::status));
         loop {
-            let staging = staging.clone();
-            let status = move || staging.mount_on(&staging.path).map(|mount| mount.as_ref().map(MountPoint::status));
-            match blocking(&self.secret.world, status).await?? {
-                Some(Ok(Some(MountStatus { unstored_files: files @ 1.., first_unstored, .. })))
-                    if began.elapsed() > STORE_TIMEOUT =>
-                {
-                    let others =
-                        if files > 1 { format!(" and {} more files are", files - 1) } else { " is".to_owned() };
-                    return Err(Code::UNAVAILABLE
-                        .because(format_args!("{first_unstored}{others} not stored in the cluster yet")));
+            let files = match self.probes.run(&self.secret.world, staging, status).await? {
+                None | Some(Ok(None | Some(MountStatus { unstored_files: 0, .. }))) => return Ok(()),
+                Some(Ok(Some(MountStatus { unstored_files: 1, first_unstored, .. }))) => format!("{first_unstored} is"),
+                Some(Ok(Some(status))) => {
+                    format!("{} and {} more files are", status.first_unstored, status.unstored_files - 1)
                 }
-                Some(Ok(Some(status))) if status.unstored_files > 0 => sleep(STORE_PAUSE).await,
-                _ => return Ok(()),
+                Some(Err(error)) => format!("the mount has no status ({}), so its files may be", plain(&error)),
+            };
+            if began.elapsed() > STORE_TIMEOUT {
+                return Err(Code::UNAVAILABLE.because(format_args!("{files} not stored in the cluster yet")));
             }
+            sleep(STORE_PAUSE).await;
         }
     }
 
@@ -183,51 +198,57 @@ impl Mounter {
                 biased;
                 Some(()) = checks.next() => {}
                 _ = ticks.tick() => {
-                    for (source, volume) in self.volumes.borrow_mut().iter_mut() {
-                        checks.extend(volume.due.take_if(|due| *due <= Instant::now()).map(|_| self.check(source.clone())));
+                    let table = MountPoint::all();
+                    for volume in self.volumes.borrow_mut().values_mut() {
+                        if volume.due.take_if(|due| *due <= Instant::now()).is_some() {
+                            checks.push(self.check(volume.clone(), volume.staging.mounts(&table)));
+                        }
                     }
                 }
             }
         }
     }
 
-    async fn check(&self, source: String) {
-        let present = || self.volumes.borrow().get(&source).cloned();
-        let Some(volume) = present() else { return };
-        let (staging, mut outcome) = (volume.staging.clone(), Ok(()));
-        let is_live = blocking(&self.secret.world, move || staging.is_live() == Ok(true)).await == Ok(true);
-        if !(is_live && volume.is_sound) {
-            // The volume may have been unstaged during the check.
-            outcome = match self.running.begin(&volume.request.staging_target_path) {
-                Ok(_turn) if present().is_some() => self.revive(&volume).await,
-                other => other.map(drop),
-            };
-        }
-        if let Some(volume) = self.volumes.borrow_mut().get_mut(&source) {
-            (volume.is_sound, volume.due) = (outcome.is_ok(), Some(Instant::now()));
-            volume.failures = if outcome.is_ok() { 0 } else { volume.failures.saturating_add(1) };
-            if let Some(status) = outcome.err().filter(|status| status.code != Code::ABORTED) {
-                tracing::warn!(volume = volume.request.volume_id, "cannot mount a volume again: {status}");
-                volume.due =
-                    Some(Instant::now() + RESTART_BACKOFF.after(volume.failures, self.secret.world.entropy.number()));
+    /// Revives a volume unless all its `mounts` are alive.
+    async fn check(&self, volume: StagedVolume, mounts: Vec<MountPoint>) {
+        let (world, staging) = (&self.secret.world, &volume.staging);
+        let is_sound = move |staging: &Staging| {
+            Ok(mounts.iter().any(|it| it.path() == staging.path) && !mounts.iter().any(is_dead))
+        };
+        let mut failures = 0;
+        let revive = async {
+            if self.probes.run(world, staging, is_sound).await? {
+                return Ok(());
             }
+            // Another call may work on the volume, or have unstaged it meanwhile.
+            let turn = self.running.begin(&volume.request.staging_target_path);
+            if turn.is_err() || !self.volumes.borrow().contains_key(&staging.source) {
+                return Ok(());
+            }
+            self.start_unless_live(&volume).await.inspect_err(|_| failures = volume.failures.saturating_add(1))?;
+            self.probes.run(world, staging, Staging::cover_dead_mounts).await
+        };
+        let fault = revive.await.err();
+        if let Some(status) = fault.as_ref().filter(|_| fault != volume.fault) {
+            tracing::warn!(volume = volume.request.volume_id, "a volume does not work: {status}");
+        }
+        let pause = if failures > 0 { RESTART_BACKOFF.after(failures, world.entropy.number()) } else { Duration::ZERO };
+        if let Some(present) = self.volumes.borrow_mut().get_mut(&staging.source) {
+            (present.due, present.failures, present.fault) = (Some(Instant::now() + pause), failures, fault);
         }
     }
 
-    /// Starts the mount of a volume unless it runs, and gives it to the targets whose mounts are dead.
-    async fn revive(&self, volume: &StagedVolume) -> Result<(), Status> {
-        let (world, [checked, covered]) = (&self.secret.world, [(); 2].map(|()| volume.staging.clone()));
-        if !blocking(world, move || checked.is_live()).await?? {
+    async fn start_unless_live(&self, volume: &StagedVolume) -> Result<(), Status> {
+        if !self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await? {
             self.start(volume).await?;
             tracing::info!(volume = volume.request.volume_id, "mounted a volume");
         }
-        blocking(world, move || covered.cover_dead_mounts()).await?
+        Ok(())
     }
 
     /// Runs `dfs-cli mount`, which replaces a dead mount on the staging directory, and stays in the background.
-    async fn start(&self, StagedVolume { request, staging, .. }: &StagedVolume) -> Result<(), Status> {
-        let (id, options) =
-            (VolumeId::parse(&request.volume_id)?, MountOptions::of(request.volume_capability.as_ref())?);
+    async fn start(&self, volume: &StagedVolume) -> Result<(), Status> {
+        let (id, options, staging) = (VolumeId::parse(&volume.request.volume_id)?, volume.options()?, &volume.staging);
         let (client_file, client) = self.secret.open()?;
         id.open(&client).await?;
         if MountPoint::find(&staging.path).is_none() {
@@ -237,13 +258,7 @@ impl Mounter {
         let mut command = tokio::process::Command::new(&self.program);
         command.args(["mount", "--detach", "--allow-other", "--source-name", &staging.source]).arg(&staging.path);
         command.arg(format!("--prefix={}", String::from_utf8_lossy(id.directory.as_bytes())));
-        command
-            .arg("--cluster")
-            .arg(client_file)
-            .arg("--temp-dir")
-            .arg(&self.secret.state)
-            .arg("--log")
-            .arg(self.mount_log());
+        command.arg("--cluster").arg(client_file).arg("--log").arg(self.mount_log());
         command.args(options.is_read_only.then_some("--read-only")).args(options.arguments).stdin(Stdio::null());
         let output = command.output().await.map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
         let printed = String::from_utf8_lossy(&output.stderr);

@@ -6,6 +6,7 @@ use crate::message::{
     Capabilities, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats, NodeInfo, NodePublishVolume,
     NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe, VolumeCondition, VolumeStats, VolumeUsage,
 };
+use crate::probe::MountProbes;
 use crate::running::RunningCalls;
 use crate::volume_id::VolumeId;
 use bytes::Bytes;
@@ -32,6 +33,7 @@ pub struct NodePlugin {
     /// The socket of the mounter.
     mounter: PathBuf,
     running: RunningCalls,
+    probes: MountProbes,
 }
 
 impl NodePlugin {
@@ -40,7 +42,13 @@ impl NodePlugin {
     /// # Errors
     /// The socket cannot be created.
     pub async fn serve(world: &World, socket: &Path, name: String, mounter: PathBuf) -> Result<(), Failure> {
-        let plugin = NodePlugin { world: world.clone(), name, mounter, running: RunningCalls::default() };
+        let plugin = NodePlugin {
+            world: world.clone(),
+            name,
+            mounter,
+            running: RunningCalls::default(),
+            probes: MountProbes::default(),
+        };
         grpc::serve(socket, async |call| plugin.handle(call).await).await
     }
 
@@ -85,21 +93,28 @@ impl NodePlugin {
         let Err(absent) = self.check_mounter().await else { return grpc::call(&self.mounter, &request).await };
         // A dead mount has nothing to store, so no pod has to wait for a mounter.
         let _turn = self.running.begin(&request.staging_target_path)?;
-        blocking(&self.world, move || if staging.is_live()? { Err(absent) } else { binding::detach(&staging.path) })
-            .await?
+        self.probes
+            .run(
+                &self.world,
+                &staging,
+                |staging| if staging.is_live()? { Err(absent) } else { binding::detach(&staging.path) },
+            )
+            .await
     }
 
     async fn publish(&self, request: NodePublishVolume) -> Result<(), Status> {
         let NodePublishVolume { volume_id, staging_target_path, target_path, volume_capability, readonly } = request;
         let (target, options) = (absolute("target path", &target_path)?, MountOptions::of(volume_capability.as_ref())?);
         let (staging, volume) = (Staging::new(&volume_id, &staging_target_path)?, VolumeId::parse(&volume_id)?);
-        let (_turn, checked) = (self.running.begin(&target_path)?, staging.clone());
-        if !blocking(&self.world, move || checked.is_live()).await?? {
+        let _turn = self.running.begin(&target_path)?;
+        if !self.probes.run(&self.world, &staging, Staging::is_live).await? {
             self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability }).await?;
         }
         let is_read_only = readonly || options.is_read_only;
         let group = options.group.filter(|_| volume.origin.is_some() && !is_read_only);
-        blocking(&self.world, move || publish(&staging, &target, is_read_only, group)).await?
+        let _only = options.is_exclusive.then(|| self.running.begin(&staging.source)).transpose()?;
+        blocking(&self.world, move || publish(&staging, &target, &MountOptions { is_read_only, group, ..options }))
+            .await?
     }
 
     async fn unpublish(&self, request: NodeUnpublishVolume) -> Result<(), Status> {
@@ -126,7 +141,8 @@ impl NodePlugin {
     }
 }
 
-fn publish(staging: &Staging, target: &Path, is_read_only: bool, group: Option<u32>) -> Result<(), Status> {
+fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(), Status> {
+    let &MountOptions { is_read_only, is_exclusive, group, .. } = options;
     match staging.mount_on(target)? {
         Some(mount) if mount.is_read_only() != is_read_only => {
             return Err(Code::ALREADY_EXISTS
@@ -134,6 +150,11 @@ fn publish(staging: &Staging, target: &Path, is_read_only: bool, group: Option<u
         }
         Some(mount) if !is_dead(&mount) => return Ok(()),
         Some(_) => {}
+        None if is_exclusive && staging.mounts(&MountPoint::all()).iter().any(|other| other.path() != staging.path) => {
+            return Err(
+                Code::FAILED_PRECONDITION.because("another pod uses the volume, whose access mode is ReadWriteOncePod")
+            );
+        }
         None => {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
             created.map_err(|cause| Failure::local_file("create", target, &cause))?;

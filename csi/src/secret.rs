@@ -24,7 +24,7 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Secret {
     pub(crate) world: World,
     path: PathBuf,
-    /// The directory for the copies, and for other state of this process.
+    /// The directory for the copies.
     pub(crate) state: PathBuf,
     /// The present copy, and its client.
     present: RefCell<Option<(PathBuf, Client)>>,

@@ -18,12 +18,14 @@ snapshots: auto
 controller:
   # Needed if the network of the pods does not reach the storage cluster.
   hostNetwork: false
+  priorityClassName: system-cluster-critical
   nodeSelector: {}
   tolerations: []
   resources: {}
 
 # The node plugin and the mounter. They must run on each node whose pods use volumes.
 node:
+  priorityClassName: system-node-critical
   nodeSelector:
     kubernetes.io/os: linux
   tolerations:

@@ -35,9 +35,15 @@ enum CsiVerb {
     Controller(KeyedPartArgs),
     /// Run the mounts of this node
     #[command(
-        after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret /secret/client.toml --state-dir /state"
+        after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret /secret/client.toml --state-dir /state --volumes-dir /csi/volumes"
     )]
-    Mounter(KeyedPartArgs),
+    Mounter {
+        #[command(flatten)]
+        part: KeyedPartArgs,
+        /// Directory for the list of volumes; it must outlive the pod
+        #[arg(long, value_name = "DIR")]
+        volumes_dir: PathBuf,
+    },
     /// Serve the kubelet of this node
     #[command(
         after_help = "Example:\n  dfs-cli csi node --socket /csi/csi.sock --mounter /csi/mounter.sock --name oak"
@@ -63,7 +69,7 @@ struct KeyedPartArgs {
     /// Client file from `csi setup`; it is read again when it changes
     #[arg(long, value_name = "FILE")]
     secret: PathBuf,
-    /// Private directory for renewed certificates and other state
+    /// Private directory for copies of the client file, with renewed certificates
     #[arg(long, value_name = "DIR")]
     state_dir: PathBuf,
 }
@@ -84,10 +90,10 @@ impl CsiArgs {
             CsiVerb::Node { socket, mounter, name } => run_part(async |world, interrupt| {
                 until(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
             }),
-            CsiVerb::Mounter(part) => run_part(async |world, interrupt| {
+            CsiVerb::Mounter { part, volumes_dir } => run_part(async |world, interrupt| {
                 let program =
                     std::env::current_exe().map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
-                let mounter = Mounter::new(part.secret(world)?, program)?;
+                let mounter = Mounter::new(part.secret(world)?, program, volumes_dir)?;
                 until(interrupt, mounter.serve(&part.socket)).await?;
                 until(interrupt, async {
                     mounter.wait_until_stored().await;

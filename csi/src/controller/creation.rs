@@ -1,14 +1,14 @@
 //! Creates volumes: empty ones, and copies of snapshots and of other volumes.
 //!
-//! Each attempt builds a *draft* under a name of its own, and then renames it. So a directory with the name of the volume is always complete,
-//! also if two controllers work at once. The attempt that finds it deletes what the others have left.
+//! Each attempt builds the volume in a *draft*, a directory of its own, and then moves it to its name. So a directory with that name is always
+//! complete, also if two controllers work at once. Each attempt deletes the drafts that others have left.
 
 use super::{Controller, delete_snapshot, delete_tree, signed, size_in, take_snapshot};
 use crate::binding::MountOptions;
 use crate::grpc::{Code, Status};
 use crate::message::{ContentSource, CreateVolume, CreatedVolume, Volume};
 use crate::volume_id::{SnapshotId, VolumeId, cluster_of, digest, plain_name};
-use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes, RollbackRequest};
+use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes, RollbackRequest, World};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
     AttributeChange, DirectoryInfo, ExtendedChange, FileAttributes, FileOwner, ListEntry, ListLevel, Quota,
@@ -43,12 +43,11 @@ impl Controller {
         let new = NewVolume::of(&request)?;
         let (_turn, client) = (self.running.begin(&new.directory)?, self.secret.client()?);
         if client.tree().find(new.directory.clone()).await?.is_none() {
-            let draft = [&new.draft_prefix()[..], self.secret.world.entropy.number().to_string().as_bytes()].concat();
-            let draft = FileName::new(draft).map_err(ClientError::from)?;
-            if let Err(status) = new.build(&client, &draft, self.secret.world.wall_clock.now().into()).await {
+            new.delete_drafts(&client).await?;
+            if let Err(status) = new.build(&client, &self.secret.world).await {
                 // Kubernetes may not try again after another error than these.
                 if ![Code::UNAVAILABLE, Code::ABORTED].contains(&status.code) {
-                    let _ = (delete_tree(&client, &draft).await, new.delete_temporary_snapshot(&client).await);
+                    let _ = (new.delete_drafts(&client).await, new.delete_temporary_snapshot(&client).await);
                 }
                 return Err(status);
             }
@@ -111,9 +110,12 @@ impl NewVolume {
         NameBytes::concat(&[&self.parent.prefix(), b".new+", self.name.as_bytes(), b"+"])
     }
 
-    /// Builds the volume under the name `draft`, and renames it, unless another attempt was faster.
-    async fn build(&self, client: &Client, draft: &FileName, now: FileAttributes) -> Result<(), Status> {
-        let tree = client.tree();
+    /// Builds the volume in a new draft, and gives it its name, unless another attempt was faster.
+    async fn build(&self, client: &Client, world: &World) -> Result<(), Status> {
+        let (tree, now) = (client.tree(), FileAttributes::from(world.wall_clock.now()));
+        let outer = [&self.draft_prefix()[..], world.entropy.number().to_string().as_bytes()].concat();
+        let outer = tree.make_new_directory(FileName::new(outer).map_err(ClientError::from)?, now).await?;
+        let draft = &outer.name.join(b"volume").map_err(ClientError::from)?;
         match &self.source {
             Some(source) => self.copy(client, source, draft).await?,
             None => {
@@ -127,6 +129,9 @@ impl NewVolume {
         tree.set_quota(draft.clone(), self.quota).await?;
         if self.copies.is_some() {
             tree.set_replication(draft.clone(), self.copies).await?;
+        }
+        if tree.find(outer.name).await?.is_none_or(|found| found.inode() != outer.inode) {
+            return Err(Code::ABORTED.because(format_args!("another controller creates {} too", self.directory)));
         }
         match tree.move_name(draft.clone(), self.directory.clone()).await {
             Err(_) if tree.find(self.directory.clone()).await?.is_some() => Ok(()),
@@ -179,7 +184,14 @@ impl NewVolume {
         let request = ListLevel { start: InodeId::ROOT, prefix: self.draft_prefix(), after: None, limit: u32::MAX };
         for entry in client.tree().list_level_page(&request).await?.entries {
             if let ListEntry::Directory(draft) = entry {
-                delete_tree(client, &draft.name).await?;
+                // After this, an attempt that still works there cannot move what is left to the name of the volume.
+                let taken = FileName::new([draft.name.as_bytes(), b"+"].concat()).map_err(ClientError::from)?;
+                let name = if draft.name.as_bytes().ends_with(b"+") {
+                    draft.name
+                } else {
+                    client.tree().move_name(draft.name, taken.clone()).await.map(|_| taken)?
+                };
+                delete_tree(client, &name).await?;
             }
         }
         Ok(())

@@ -18,7 +18,7 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- end }}
 
 {{- define "dfs.nodePod" -}}
-priorityClassName: system-node-critical
+priorityClassName: {{ quote .Values.node.priorityClassName }}
 automountServiceAccountToken: false
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 nodeSelector: {{ toJson .Values.node.nodeSelector }}

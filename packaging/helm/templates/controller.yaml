@@ -17,10 +17,11 @@ spec:
       labels: {{- $labels | nindent 8 }}
     spec:
       serviceAccountName: {{ .Release.Name }}-controller
-      priorityClassName: system-cluster-critical
+      priorityClassName: {{ quote .Values.controller.priorityClassName }}
+      # It resolves the names of the storage cluster as the nodes do, like the mounters.
+      dnsPolicy: Default
       {{- if .Values.controller.hostNetwork }}
       hostNetwork: true
-      dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.controller.nodeSelector }}

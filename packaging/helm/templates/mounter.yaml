@@ -23,14 +23,16 @@ spec:
         - name: mounter
           image: {{ .Values.image | quote }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
-          command: [dfs-cli, csi, mounter, --socket=/csi/mounter.sock, --secret=/secret/client.toml, --state-dir=/csi/mounter]
+          command: [dfs-cli, csi, mounter, --socket=/csi/mounter.sock, --secret=/secret/client.toml, --state-dir=/state, --volumes-dir=/csi/volumes]
           resources: {{ toJson .Values.mounter.resources }}
           securityContext: {privileged: true, runAsUser: 0}
           volumeMounts:
             - {name: plugin, mountPath: /csi}
             - {name: secret, mountPath: /secret, readOnly: true}
+            - {name: state, mountPath: /state}
             - {name: kubelet, mountPath: {{ quote $kubelet }}, mountPropagation: Bidirectional}
       volumes:
         - {name: kubelet, hostPath: {path: {{ quote $kubelet }}, type: Directory}}
         - {name: plugin, hostPath: {path: {{ include "dfs.pluginDir" . | quote }}, type: DirectoryOrCreate}}
+        - {name: state, emptyDir: {medium: Memory}}
         - {name: secret, secret: {secretName: dfs-csi-mounter, defaultMode: 256, optional: true}}

@@ -203,8 +203,10 @@ impl VersionsAreImmutable {
                 continue;
             }
             let now = (chunk.epoch, chunk.checksum);
-            let before = *self.chunks.entry(chunk.chunk).or_insert(now);
-            if before != now {
+            let before = self.chunks.insert(chunk.chunk, now).unwrap_or(now);
+            // Parity that is deleted and computed again has a later epoch, and the same bytes.
+            let is_new_parity = chunk.chunk.index.group().is_parity() && before.0 < now.0 && before.1 == now.1;
+            if before != now && !is_new_parity {
                 return Err(format!(
                     "chunk {} was {} of epoch {}, and is {} of epoch {}",
                     chunk.chunk, before.1, before.0, now.1, now.0

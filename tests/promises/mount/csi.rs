@@ -88,9 +88,9 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
         file.write_all(b"x").and_then(|()| file.sync_all()).unwrap();
     }
     drop(file);
-    // The first mount dies without a mounter, and the second one with it.
-    for round in 1..=2 {
-        kubelet.kill_mount(&volume);
+    // The first mount dies without a mounter, and the others with it.
+    for (round, signal) in [(1, Signal::KILL), (2, Signal::KILL), (3, Signal::TERM)] {
+        kubelet.end_mount(&volume, signal);
         kubelet.start_parts();
         wait_until("both pods have the volume", || {
             [&writer, &reader].iter().all(|pod| fs::read(pod.join("file")).is_ok_and(|it| it == b"xxx"))
@@ -99,9 +99,14 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
         assert_eq!(fs::write(reader.join("new"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
         assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
     }
+    let stuck = kubelet.mount_process(&volume);
+    kill_process(stuck, Signal::STOP).unwrap();
+    kubelet.fails(&kubelet.publishing_of(&volume, "waiting"), Code::UNAVAILABLE, "does not respond");
+    kubelet.unpublish(&volume, "waiting");
+    kill_process(stuck, Signal::CONT).unwrap();
     // Pods also end without a mounter and with a dead mount.
     kubelet.kill("mounter");
-    kubelet.kill_mount(&volume);
+    kubelet.end_mount(&volume, Signal::KILL);
     kubelet.fails(
         &kubelet.publishing_of(&volume, "late"),
         Code::UNAVAILABLE,
@@ -111,11 +116,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     kubelet.end_pod(&volume, "writer");
     kubelet.start_parts();
     assert_eq!(kubelet.mounts(), [""; 0]);
-    assert!(
-        !fs::read_dir(kubelet.path("mounter"))
-            .unwrap()
-            .any(|entry| entry.unwrap().path().extension().unwrap() == "volume")
-    );
+    assert_eq!(fs::read_dir(kubelet.path("volumes")).unwrap().count(), 0);
 }
 
 /// Tests promise A232 (`docs/PROMISES.md`).
@@ -202,6 +203,12 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
         Code::INVALID_ARGUMENT,
         "the parameters are",
     );
+    let (single, mut only) = (kubelet.create("single", None), capability(""));
+    only.as_mut().unwrap().access_mode = Some(EnumValue { value: 6 });
+    let [one, other] = ["one", "other"]
+        .map(|pod| NodePublishVolume { volume_capability: only.clone(), ..kubelet.publishing_of(&single, pod) });
+    kubelet.call(&one);
+    kubelet.fails(&other, Code::FAILED_PRECONDITION, "ReadWriteOncePod");
     claim.volume_capabilities[0].block = Some(());
     kubelet.fails(&claim, Code::INVALID_ARGUMENT, "block volumes");
     fs::write(kubelet.path("dfs-csi-controller"), "wrong").unwrap();

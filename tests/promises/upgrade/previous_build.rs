@@ -1,6 +1,6 @@
 //! Tests promise A101 (`docs/PROMISES.md`) with a real earlier build. `scripts/upgrade` runs this.
 
-use crate::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until};
+use crate::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
 use crate::s3::{Request, key_in};
 use dfs_core::format::FormatLevel;
 use serde_json::Value;
@@ -38,11 +38,12 @@ struct MixedCluster {
 }
 
 impl MixedCluster {
-    fn start(previous: String) -> MixedCluster {
+    fn start(shape: &str) -> MixedCluster {
+        let previous = std::env::var("PREVIOUS_BUILD").expect("the path of another build");
         let cluster = Cluster::empty();
         let mut mixed =
             MixedCluster { previous, doors: Vec::new(), key: Value::Null, scratch: cluster.scratch(), cluster };
-        mixed.run(&mixed.previous, "cluster up -d -g 2");
+        mixed.run(&mixed.previous, &format!("cluster up -d -g 2 {shape}"));
         mixed.restart(this_build(), "gateway-2");
         mixed.key = mixed.cluster.s3_env();
         let gateway = mixed.cluster.address("gateway-1");
@@ -197,7 +198,7 @@ impl Drop for MixedCluster {
 #[test]
 #[ignore = "needs another build; run scripts/upgrade"]
 fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_finalized() {
-    let mixed = MixedCluster::start(std::env::var("PREVIOUS_BUILD").expect("the path of another build"));
+    let mixed = MixedCluster::start("-m 3 -s 3");
     let forward = NODES.map(|node| (this_build(), node));
     let back = NODES.into_iter().rev().map(|node| (mixed.previous.as_str(), node));
     let steps: Vec<_> = forward.into_iter().chain(back).chain(forward).collect();
@@ -233,4 +234,42 @@ fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_final
             CommandResult::run(status).code == 0
         });
     }
+}
+
+#[test]
+#[ignore = "needs another build; run scripts/upgrade"]
+fn files_of_the_previous_build_are_erasure_coded() {
+    const SIZE: usize = 16 << 20;
+    let mixed = MixedCluster::start("-m 1 --hosts 3 -s 6");
+    let (cluster, (old, new)) = (&mixed.cluster, mixed.doors.split_at(mixed.doors.len() / 2));
+    let files =
+        Vec::from_iter((0..old.len()).map(|door| (format!("{}/{door}", BUCKETS[door % 2]), bytes(SIZE, door as u64))));
+    old.iter().zip(&files).for_each(|(door, (name, content))| mixed.write(door, name, content));
+    mixed.restart(this_build(), "metadata-1");
+    (1..=6).for_each(|node| mixed.restart(this_build(), &format!("storage-{node}")));
+    cluster.run(&["erasure", "on", "--yes"]).fails(6, "level 2");
+    mixed.run(this_build(), "upgrade finalize --backup backup");
+    wait_until("the old client is recorded", || {
+        mixed.run(&mixed.previous, "ls");
+        cluster.json(&["erasure", "status"])["old_clients"] != serde_json::json!([])
+    });
+    cluster.run(&["erasure", "on", "--yes"]).fails(6, "clients of 0.1.0");
+    mixed.run(this_build(), "settings set erasure_after_ms=0s backup_interval_ms=3s");
+    mixed.run(this_build(), "erasure on --yes --force");
+    wait_within(Duration::from_secs(600), "the files take half the space", || {
+        let nodes = cluster.json(&["nodes"]);
+        let used = nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_u64());
+        used.sum::<u64>() < (files.len() * SIZE) as u64 * 155 / 100
+            && cluster.json(&["erasure", "status"])["coded_bytes"] == files.len() * SIZE
+    });
+    let read_through = |doors: &[Door]| {
+        for (door, (name, content)) in doors.iter().flat_map(|door| files.iter().map(move |file| (door, file))) {
+            assert!(mixed.read(door, name) == *content, "{door:?} reads other bytes of {name}");
+        }
+    };
+    read_through(old);
+    mixed.run(this_build(), "verify --all");
+    mixed.run(&mixed.previous, "status");
+    (1..=2).for_each(|node| drop(cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds()));
+    read_through(new);
 }

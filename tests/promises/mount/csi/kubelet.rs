@@ -99,6 +99,9 @@ impl Kubelet {
                     .arg("--state-dir")
                     .arg(self.path(part)),
             };
+            if part == "mounter" {
+                command.arg("--volumes-dir").arg(self.path("volumes"));
+            }
             let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
             self.parts.borrow_mut().insert(part, command.stderr(log).spawn().unwrap());
         }
@@ -113,12 +116,17 @@ impl Kubelet {
         }
     }
 
-    /// Kills the mount process of a volume, and waits until it has gone.
-    pub fn kill_mount(&self, volume: &str) {
+    pub fn mount_process(&self, volume: &str) -> Pid {
         let mut status = [0; 4096];
         let length = rustix::fs::getxattr(self.staging(volume), "system.dfs.status", &mut status).unwrap();
         let pid = str::from_utf8(&status[..length]).unwrap().split(' ').next().unwrap().parse().unwrap();
-        rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+        Pid::from_raw(pid).unwrap()
+    }
+
+    /// Sends a signal to the mount process of a volume, and waits until it has gone.
+    pub fn end_mount(&self, volume: &str, signal: Signal) {
+        let pid = self.mount_process(volume);
+        rustix::process::kill_process(pid, signal).unwrap();
         wait_until("the process has gone", || {
             fs::read_dir(format!("/proc/{pid}/fd")).map_or(true, |mut open| open.next().is_none())
         });

@@ -90,7 +90,8 @@ async fn stripe_lines(
         return Ok(Vec::from_iter(shortage.map(|shortage| format!("it is not erasure coded: {shortage}"))));
     };
     let line = |(index, holders): &(ChunkIndex, Vec<NodeId>)| {
-        let name = if index.group().is_parity() { "parity".to_owned() } else { format!("chunk {index}") };
+        let name =
+            if index.group().is_parity() { format!("parity {}", index.slot()) } else { format!("chunk {index}") };
         let holders = Vec::from_iter(holders.iter().copied().map(NodeName::storage));
         format!("{name} is on {}", if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) })
     };
@@ -117,13 +118,22 @@ pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnsw
     let nodes =
         rows.iter().map(|[name, place, state, verdict]| format!("{name:a$}  {place:b$}  {state:c$}  {verdict}"));
     let more = (told.nodes.len() > NODES_MAX).then(|| format!("and {} more", told.nodes.len() - NODES_MAX));
-    let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index)).await?;
+    let receipts =
+        receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index), told.stripe.is_some()).await?;
     let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
     Ok(ChunkAnswer {
         chunk: [vec![live_copies(told)], stripe_lines(client, told, &known).await?].concat(),
         keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
         waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
-        next: vec![words::next_for_chunk(told).to_owned()],
+        next: vec![
+            match &*told.stripe {
+                Some(stripe) if stripe.margin.is_none() => {
+                    "start a node that has any member of the stripe; `dfs-cli stat --chunks` lists them"
+                }
+                _ => words::next_for_chunk(told),
+            }
+            .to_owned(),
+        ],
         nodes: nodes.chain(more).collect(),
         receipts: if receipts.is_empty() { vec![placed.to_owned()] } else { receipts },
     })
@@ -149,7 +159,7 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         chunks: vec![format!("{chunks} count on it; without it {lacking} lack a copy, and {only} have none")],
         next: vec![next_for(&info, name, left)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
-        receipts: receipts(client, ReceiptFilter::Node(name.id)).await?,
+        receipts: receipts(client, ReceiptFilter::Node(name.id), false).await?,
     })
 }
 
@@ -186,16 +196,26 @@ fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String
     }
 }
 
-async fn receipts(client: &Client, filter: ReceiptFilter) -> Result<Vec<String>, Failure> {
+/// Describes the last changes of copies. `is_member` is true if they are known to be those of a member of a stripe.
+async fn receipts(client: &Client, filter: ReceiptFilter, is_member: bool) -> Result<Vec<String>, Failure> {
     let (receipts, now) =
         (client.admin().receipts(filter, HISTORY_MAX).await?, client.admin().status().await?.cluster_time);
-    let lines =
-        receipts.iter().rev().map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt)));
+    let lines = receipts
+        .iter()
+        .rev()
+        .map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_member)));
     Ok(lines.collect())
 }
 
-fn receipt_text(receipt: &ReceiptRecord) -> String {
-    let (chunk, source) = (receipt.chunk, NodeName::storage(receipt.source));
+fn receipt_text(receipt: &ReceiptRecord, is_member: bool) -> String {
+    let (index, source) = (receipt.chunk.index, NodeName::storage(receipt.source));
+    let (chunk, is_member) = match index.group().is_parity() {
+        true => (
+            format!("parity {} of group {} of blob {}", index.slot(), index.group().data(), receipt.chunk.blob.number),
+            true,
+        ),
+        false => (receipt.chunk.to_string(), is_member),
+    };
     let (target, replaced, reason) = match receipt.change {
         CopyChange::Missing => return format!("{chunk} was missing on {source}"),
         CopyChange::Damaged => return format!("{chunk} was damaged on {source}"),
@@ -204,6 +224,10 @@ fn receipt_text(receipt: &ReceiptRecord) -> String {
     let old = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
     let why = match reason {
         CopyReason::Found => return format!("{chunk} was found on {source} and read back"),
+        CopyReason::StoreLost | CopyReason::TooFew if is_member && replaced.is_none() => {
+            "a copy of it was missing".to_owned()
+        }
+        CopyReason::Misplaced if is_member => "each member of a stripe needs a disk of its own".to_owned(),
         CopyReason::NodeDead => format!("{old} was dead"),
         CopyReason::StoreLost => format!("{old} had lost its disk"),
         CopyReason::Drain => format!("{old} was draining"),
@@ -211,5 +235,7 @@ fn receipt_text(receipt: &ReceiptRecord) -> String {
         CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
         CopyReason::Rebalance => format!("{target} was emptier"),
     };
-    format!("{chunk} was copied from {source} to {target} and read back, because {why}")
+    // The sender of a member may have computed it.
+    let sent = if is_member { "sent" } else { "copied" };
+    format!("{chunk} was {sent} from {source} to {target} and read back, because {why}")
 }

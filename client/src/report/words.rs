@@ -55,7 +55,7 @@ pub fn way_out(why: WaitReason) -> &'static str {
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
         WaitReason::NoTarget => "start or add a storage node, or make room on one",
         WaitReason::HostAwaited | WaitReason::HostsTooFull => {
-            "start or add a host, or make room on the one without a copy"
+            "start or add a host, or add a disk or make room on the one without a copy"
         }
         WaitReason::HostAway => "start that host; repair begins by itself after host_repair_delay_ms",
         WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",

@@ -73,6 +73,8 @@ struct StatusArgs {
 struct Findings {
     report: ErasureReport,
     nodes: Vec<StorageNodeInfo>,
+    /// True if chunks lack copies or members.
+    is_degraded: bool,
     /// The age from which data is coded.
     age: Duration,
 }
@@ -99,12 +101,18 @@ impl ErasureArgs {
 impl Findings {
     async fn of(client: &Client) -> Result<Findings, Failure> {
         let (settings, nodes) = (client.admin().settings().await?, client.admin().nodes().await?.storage);
-        let obstacle = client.admin().status().await?.problems.into_iter().find_map(|problem| match problem {
+        let status = client.admin().status().await?;
+        let obstacle = status.problems.into_iter().find_map(|problem| match problem {
             Problem::CodingHeldBack(obstacle) => Some(obstacle),
             _ => None,
         });
         let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
-        Ok(Findings { report, nodes, age: Duration::from_millis(settings.erasure_after_ms) })
+        Ok(Findings {
+            report,
+            nodes,
+            is_degraded: status.repair.chunks_below > 0,
+            age: Duration::from_millis(settings.erasure_after_ms),
+        })
     }
 
     fn text(&self) -> String {
@@ -113,16 +121,19 @@ impl Findings {
             |bytes: u64, text: &str| if bytes > 0 { format!("{}{text}", ByteCount(bytes)) } else { String::new() };
         let waits = match &report.held_back {
             _ if !report.on => "; `dfs-cli erasure on` would code it".to_owned(),
-            Some(why) => format!("; {why}"),
+            Some(_) => String::new(),
             None => format!("; this takes {}", self.duration()),
         };
         let uncoded =
             Vec::from_iter(report.not_worth_it.iter().map(|it| format!("{}: {}", ByteCount(it.bytes), it.reason)));
+        let state = match (report.on, self.is_degraded) {
+            (true, false) => format!("on; coded data survives {}", report.survival()),
+            (true, true) => "on; some data is degraded, see `dfs-cli status`".to_owned(),
+            (false, _) => "off".to_owned(),
+        };
         let lines = [
-            (
-                "erasure",
-                if report.on { format!("on; coded data survives {}", report.survival()) } else { "off".to_owned() },
-            ),
+            ("erasure", state),
+            ("held back", report.held_back.clone().filter(|_| report.on || report.coded_bytes > 0).unwrap_or_default()),
             (
                 "coded",
                 format!(
@@ -164,6 +175,9 @@ impl OnArgs {
             ("survives", report.survival()),
             ("takes", found.duration()),
         ]))?;
+        if report.leaving_bytes > 0 {
+            note(format_args!("further {} are getting their copies back first", ByteCount(report.leaving_bytes)));
+        }
         if !report.old_clients.is_empty() && !self.force {
             let message = format!("clients of 0.1.0 were seen in the last week: {}", report.old_clients.join(", "));
             return Err(Failure::new(FailureKind::Refused, message)

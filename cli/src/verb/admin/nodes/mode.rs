@@ -254,6 +254,9 @@ impl RemoveArgs {
                     lost.map(|only| format!(", and with it {only}")).unwrap_or_default()
                 ));
             }
+            if let Err(Failure { kind: FailureKind::Refused, .. }) = client.admin().check_stripes_fit(&[]).await {
+                note("warning: too few disks are left for the stripes of coded files; these are degraded until you add one");
+            }
             if let Some((host, prepared)) = host.zip(prepared) {
                 client.joining().remove_host(host).await?;
                 note(format_args!("removed the host {host}, and revoked its keys"));

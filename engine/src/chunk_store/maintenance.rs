@@ -186,6 +186,14 @@ impl ChunkStore {
         .await
     }
 
+    /// Returns true if the disk can read the identity of the store now.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn can_read_identity(&self) -> Result<bool, StoreError> {
+        self.look_up(|stored| Ok(super::identity::is_readable(&*stored.disk))).await
+    }
+
     /// Marks a chunk as damaged that the disk cannot read, so that it is reported and can be replaced.
     ///
     /// # Errors

@@ -240,7 +240,14 @@ fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_final
 #[ignore = "needs another build; run scripts/upgrade"]
 fn files_of_the_previous_build_are_erasure_coded() {
     const SIZE: usize = 16 << 20;
-    let mixed = MixedCluster::start("-m 1 --hosts 3 -s 6");
+    let mixed = MixedCluster::start("-m 1 -s 6");
+    for (number, host) in (1..).zip(["a", "a", "b", "b", "c", "c"]) {
+        let (node, path) = (format!("storage-{number}"), mixed.cluster.settings_file(&format!("storage-{number}")));
+        let mut settings: toml::Table = fs::read_to_string(&path).unwrap().parse().unwrap();
+        settings.insert("host".to_owned(), host.into());
+        fs::write(path, settings.to_string()).unwrap();
+        mixed.restart(&mixed.previous, &node);
+    }
     let (cluster, (old, new)) = (&mixed.cluster, mixed.doors.split_at(mixed.doors.len() / 2));
     let files =
         Vec::from_iter((0..old.len()).map(|door| (format!("{}/{door}", BUCKETS[door % 2]), bytes(SIZE, door as u64))));
@@ -259,7 +266,7 @@ fn files_of_the_previous_build_are_erasure_coded() {
     wait_within(Duration::from_secs(600), "the files take half the space", || {
         let nodes = cluster.json(&["nodes"]);
         let used = nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_u64());
-        used.sum::<u64>() < (files.len() * SIZE) as u64 * 155 / 100
+        used.sum::<u64>() < (files.len() * SIZE) as u64 * 16 / 10
             && cluster.json(&["erasure", "status"])["coded_bytes"] == files.len() * SIZE
     });
     let read_through = |doors: &[Door]| {

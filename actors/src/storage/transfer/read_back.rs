@@ -44,8 +44,8 @@ fn is_expected(chunk: ChunkId, found: Digest, expected: Digest) -> Result<Digest
 /// stored with it, and returns its checksum. If the chunk counted as damaged, reports that it is intact.
 ///
 /// If the disk cannot read the chunk several times, with a `pause` after each, the node reads another chunk: `readable`,
-/// or the last or the first one in the store. If this works, the chunk counts as damaged and is reported. Otherwise, the
-/// whole disk may be away for a moment.
+/// or the last or the first one in the store, or else the identity of the store. If this works, the chunk counts as damaged and is reported.
+/// Otherwise, the whole disk may be away for a moment.
 ///
 /// # Errors
 /// [`Refusal::ChunkMissing`], [`Refusal::ChunkDamaged`], [`Refusal::ChunkUnreadable`], or another error of the chunk
@@ -73,8 +73,9 @@ pub async fn read_from_disk(
     }
     let first = node.store.list(None, 2).await?.into_iter().map(|chunk| chunk.key);
     let others = readable.into_iter().chain(node.store.last().await?).chain(first).filter(|other| *other != key);
-    let mut is_disk_readable = false;
-    for other in others.take(2) {
+    let others = Vec::from_iter(others.take(2));
+    let mut is_disk_readable = others.is_empty() && node.store.can_read_identity().await?;
+    for other in others {
         is_disk_readable = is_disk_readable || read(other).await.is_ok();
     }
     if !is_disk_readable {

@@ -144,7 +144,7 @@ fn every_command_to_copy_is_valid() {
     let certificates = [(NodeName::storage(node), WallTime(0))];
     let found = Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
     let commands: BTreeSet<String> = found.problems.into_iter().filter_map(|problem| problem.command).collect();
-    assert_eq!(commands.len(), 23, "{commands:?}");
+    assert_eq!(commands.len(), 25, "{commands:?}");
     for command in commands {
         let error = CommandLine::try_parse_from(command.split(' ')).err();
         assert!(error.as_ref().is_none_or(|error| !error.use_stderr()), "{command}: {error:?}");

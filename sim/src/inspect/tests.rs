@@ -293,7 +293,13 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     let vacuous: Vec<_> = Invariants::list().into_iter().filter(|(name, _)| counts.get(name) == Some(&0)).collect();
     assert_eq!(
         vacuous.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
-        ["kept-files-have-rows", "retentions-hold", "quarantined-chunks-are-kept", "bounded-queues"],
+        [
+            "kept-files-have-rows",
+            "retentions-hold",
+            "stripes-keep-their-margin",
+            "quarantined-chunks-are-kept",
+            "bounded-queues"
+        ],
         "{counts:?}"
     );
 

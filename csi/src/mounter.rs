@@ -240,7 +240,11 @@ impl Mounter {
 
     async fn start_unless_live(&self, volume: &StagedVolume) -> Result<(), Status> {
         if !self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await? {
-            self.start(volume).await?;
+            if let Err(status) = self.start(volume).await {
+                // The mount that an earlier mounter was starting may have come first.
+                let is_live = self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
+                return if is_live { Ok(()) } else { Err(status) };
+            }
             tracing::info!(volume = volume.request.volume_id, "mounted a volume");
         }
         Ok(())

@@ -152,14 +152,15 @@ impl Staging {
         Vec::from_iter(mounts.into_iter().filter(is_dead).map(cover)).into_iter().collect()
     }
 
+    /// Binds the whole volume on `target`.
+    pub(crate) fn bind(&self, target: &Path, is_read_only: bool) -> Result<(), Status> {
+        self.try_bind(Path::new("/"), target, is_read_only).map_err(|cause| cannot_bind(target, &cause))
+    }
+
     /// Binds the directory `root` of the volume on `target`.
     ///
     /// The mount is prepared on a scratch directory. So it is read-only in all mount namespaces from the start. And it is no peer of the other
     /// targets, which would each get whatever is later bound on top of it (mount_namespaces(7), "Shared subtrees").
-    pub(crate) fn bind(&self, root: &Path, target: &Path, is_read_only: bool) -> Result<(), Status> {
-        self.try_bind(root, target, is_read_only).map_err(|cause| cannot_bind(target, &cause))
-    }
-
     fn try_bind(&self, root: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
         let scratch = scratch_of(target);
         let bind = || -> io::Result<()> {

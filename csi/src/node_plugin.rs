@@ -184,7 +184,7 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
         set_first_group(&staging.path, group)
             .map_err(|cause| Failure::local_file("set the group of", &staging.path, &cause))?;
     }
-    staging.bind(Path::new("/"), target, is_read_only)
+    staging.bind(target, is_read_only)
 }
 
 /// Gives the root of a volume a group, unless it has one. New files inherit it, and no existing file is changed.

@@ -238,7 +238,7 @@ impl Mirrors {
                     aborted => _ = aborted?,
                 }
             }
-            request.after = page.uploads.last().filter(|_| page.more).map(|last| (last.name.clone(), last.blob));
+            request.after = page.next_after();
             if request.after.is_none() {
                 return Ok(());
             }

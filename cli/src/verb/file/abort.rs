@@ -10,7 +10,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::{RemotePath, Selection};
 use dfs_client::{ClientError, Tree};
-use dfs_core::wire::metadata::{ListUploads, UploadList};
+use dfs_core::wire::metadata::ListUploads;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -69,16 +69,16 @@ impl AbortArgs {
 async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, ClientError> {
     let (mut request, mut aborted) = (ListUploads { prefix: selection.text(), after: None, limit: u32::MAX }, 0);
     loop {
-        let UploadList { mut uploads, more } = tree.list_uploads_page(&request).await?;
+        let mut page = tree.list_uploads_page(&request).await?;
         if let Selection::File(name) = selection {
-            uploads.retain(|upload| upload.name == *name);
+            page.uploads.retain(|upload| upload.name == *name);
         }
-        for upload in &uploads {
+        for upload in &page.uploads {
             // False is also the reply to a retry, so each listed upload counts.
             tree.abort_upload(upload.blob).await?;
             aborted += 1;
         }
-        request.after = uploads.pop().filter(|_| more).map(|last| (last.name, last.blob));
+        request.after = page.next_after();
         if request.after.is_none() {
             return Ok(aborted);
         }

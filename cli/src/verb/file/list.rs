@@ -21,7 +21,7 @@ use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, OpenUpload,
-    RemovalReason, UploadList,
+    RemovalReason,
 };
 
 const LIST_EXAMPLES: &str = "\
@@ -215,12 +215,12 @@ impl CommonArgs {
     async fn list_uploads(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
         let uploads = async |selection: &Selection, after: Option<&(FileName, BlobNumber)>, limit| {
             let request = ListUploads { prefix: selection.text(), after: after.cloned(), limit };
-            let UploadList { mut uploads, more } = client.tree().list_uploads_page(&request).await?;
+            let mut page = client.tree().list_uploads_page(&request).await?;
             if let Selection::File(name) = selection {
-                uploads.retain(|upload| upload.name == *name);
+                page.uploads.retain(|upload| upload.name == *name);
             }
-            let next = uploads.last().filter(|_| more).map(|upload| (upload.name.clone(), upload.blob));
-            Ok((uploads, next))
+            let next = page.next_after();
+            Ok((page.uploads, next))
         };
         let format = Format {
             empty_json: |more| json::line(&UploadListReport { open_uploads: Vec::new(), more_open_uploads: more }),

@@ -134,6 +134,14 @@ pub struct UploadList {
     pub more: bool,
 }
 
+impl UploadList {
+    /// Returns [`ListUploads::after`] for the next page, or `None` if this page is the last.
+    #[must_use]
+    pub fn next_after(&self) -> Option<(FileName, BlobNumber)> {
+        self.uploads.last().filter(|_| self.more).map(|last| (last.name.clone(), last.blob))
+    }
+}
+
 /// An upload that is not committed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenUpload {

@@ -200,7 +200,7 @@ impl<'s> Stage<'s> {
         self.operation("churn", prefix, async move |user, prefix| {
             let churn = async |number: usize| {
                 let name = FileName::new(format!("{prefix}/{number}"))?;
-                for _ in 0..count / CONCURRENCY as u64 {
+                for _ in (number as u64..count).step_by(CONCURRENCY) {
                     for ended in [user.upload(&name, 0, UploadMode::Plain).await?, user.delete(&name).await?] {
                         require(succeeded(&ended), || ended.message.clone())?;
                     }

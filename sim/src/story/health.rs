@@ -135,10 +135,11 @@ async fn first_seconds(stage: &Stage<'_>) {
 async fn restarted_in_turn(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
-    stage.rolling_restart(AllStorage).await;
-    stage.expect_copies("a", 3).await;
-    stage.rolling_restart(AllMetadata).await;
-    stage.expect_copies("a", 3).await;
+    for nodes in [AllStorage, AllMetadata] {
+        stage.rolling_restart(nodes).await;
+        // A longer wait would let repair replace lost copies.
+        stage.within(seconds(2)).expect_copies("a", 3).await;
+    }
     stage.read_back("a").await;
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A period ends at any point of a round. Besides the service, a second machine runs rounds without asking the leader, and abandons them at random.
 
+pub mod late_run;
 mod operator;
 mod site;
 pub mod speed;

@@ -28,6 +28,8 @@ pub enum Scenario {
     Mirrors,
     /// A mirror over a long distance.
     MirrorSpeed,
+    /// Two runs compete for the first round of a mirror.
+    MirrorLateRun,
     /// Erasure coding is turned on and off, with faults.
     Erasure,
     /// The story (scripted test) with this name.
@@ -64,6 +66,7 @@ impl Scenario {
             Scenario::Idle,
             Scenario::Mirrors,
             Scenario::MirrorSpeed,
+            Scenario::MirrorLateRun,
             Scenario::Erasure,
         ];
         first.into_iter().chain(stories).chain(last).collect()
@@ -78,6 +81,7 @@ impl Scenario {
             Scenario::Idle => "idle",
             Scenario::Mirrors => "mirrors",
             Scenario::MirrorSpeed => "mirror-speed",
+            Scenario::MirrorLateRun => "mirror-late-run",
             Scenario::Erasure => "erasure",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
@@ -99,6 +103,9 @@ impl Scenario {
             Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
             Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
             Scenario::MirrorSpeed => "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms.",
+            Scenario::MirrorLateRun => {
+                "A run that has missed the first round of a mirror does not delete its snapshot."
+            }
             Scenario::Erasure => {
                 "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
             }
@@ -138,6 +145,7 @@ impl Scenario {
             Scenario::Idle
             | Scenario::Mirrors
             | Scenario::MirrorSpeed
+            | Scenario::MirrorLateRun
             | Scenario::Erasure
             | Scenario::Reports
             | Scenario::Failing(_)
@@ -156,6 +164,7 @@ impl Scenario {
             Scenario::Idle => idle::play(world).await,
             Scenario::Mirrors => crate::mirrors::play(world).await,
             Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
+            Scenario::MirrorLateRun => crate::mirrors::late_run::play(world).await,
             Scenario::Erasure => crate::erasure::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,

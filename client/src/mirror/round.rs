@@ -142,7 +142,8 @@ impl Mirrors {
             RoundStart::Fresh => None,
         };
         let oldest_needed = base.clone().or_else(|| with_id(&all, open?.id));
-        let first = oldest_needed.map_or(CommitNumber::NOW, |info| info.number);
+        // Without a checkpoint or an open round, release nothing: another run may have begun the first round since the role was read.
+        let first = oldest_needed.map_or(CommitNumber(0), |info| info.number);
         let own = root.release_before(all, first).await?;
         let goal = match open {
             Some(goal) => goal,

@@ -141,9 +141,8 @@ impl Mirrors {
             RoundStart::Restore => self.restore().await.map(|()| None)?,
             RoundStart::Fresh => None,
         };
-        let oldest_needed = base.clone().or_else(|| with_id(&all, open?.id));
-        // Without a checkpoint or an open round, release nothing: another run may have begun the first round since the role was read.
-        let first = oldest_needed.map_or(CommitNumber(0), |info| info.number);
+        // Without a checkpoint, release nothing: another run can make any of the snapshots the first checkpoint.
+        let first = base.as_ref().map_or(CommitNumber(0), |info| info.number);
         let own = root.release_before(all, first).await?;
         let goal = match open {
             Some(goal) => goal,
@@ -207,6 +206,10 @@ impl Mirrors {
             return Ok(());
         } else if role.base().is_some() {
             self.restore().await?;
+        }
+        // Another run may have completed the round since the role was read.
+        if self.role().await?.base().is_some_and(|base| base.goal.id == goal.id) {
+            return Ok(());
         }
         let request = ChangeSnapshot { directory, name: goal.name, action: SnapshotAction::Delete };
         source.tree().ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)

@@ -2,6 +2,7 @@
 //!
 //! A period ends at any point of a round. Besides the service, a second machine runs rounds without asking the leader, and abandons them at random.
 
+pub mod held_snapshots;
 pub mod late_run;
 mod operator;
 mod site;
@@ -115,7 +116,7 @@ impl MirrorLife<'_> {
             loop {
                 sleep(Duration::from_millis(rounds.within(0..=15_000))).await;
                 let time = Duration::from_millis(rounds.within(0..=3000));
-                drop(timeout(time, run_round(direction, *limits)).await);
+                drop(timeout(time, run_round(direction, 2, *limits)).await);
             }
         };
         tokio::select! {
@@ -220,9 +221,10 @@ async fn serve(direction: &Direction<'_>, limits: RoundLimits) -> Verdict {
     Err("the key of the mirror is revoked".into())
 }
 
-/// Runs a round on the second machine.
-async fn run_round(direction: &Direction<'_>, limits: RoundLimits) -> Verdict {
-    let (source, target) = (direction.source_client(2, ClientSettings::default())?, direction.target_client(2)?);
+/// Runs a round on a machine of the target.
+async fn run_round(direction: &Direction<'_>, machine: usize, limits: RoundLimits) -> Verdict {
+    let (source, target) =
+        (direction.source_client(machine, ClientSettings::default())?, direction.target_client(machine)?);
     let outcome =
         Box::pin(target.mirrors(FileName::new(ROOT).ok()).run_round(&source, limits, &RoundProgress::default())).await;
     Ok(outcome.map(drop)?)

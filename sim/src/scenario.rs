@@ -30,6 +30,8 @@ pub enum Scenario {
     MirrorSpeed,
     /// Two runs compete for the first round of a mirror.
     MirrorLateRun,
+    /// A mirror is resynced while its source has too many snapshots.
+    MirrorHeldSnapshots,
     /// Erasure coding is turned on and off, with faults.
     Erasure,
     /// The story (scripted test) with this name.
@@ -67,6 +69,7 @@ impl Scenario {
             Scenario::Mirrors,
             Scenario::MirrorSpeed,
             Scenario::MirrorLateRun,
+            Scenario::MirrorHeldSnapshots,
             Scenario::Erasure,
         ];
         first.into_iter().chain(stories).chain(last).collect()
@@ -82,6 +85,7 @@ impl Scenario {
             Scenario::Mirrors => "mirrors",
             Scenario::MirrorSpeed => "mirror-speed",
             Scenario::MirrorLateRun => "mirror-late-run",
+            Scenario::MirrorHeldSnapshots => "mirror-held-snapshots",
             Scenario::Erasure => "erasure",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
@@ -106,6 +110,7 @@ impl Scenario {
             Scenario::MirrorLateRun => {
                 "A run that has missed the first round of a mirror does not delete its snapshot."
             }
+            Scenario::MirrorHeldSnapshots => "A resync fails while holds prevent a new snapshot, and then catches up.",
             Scenario::Erasure => {
                 "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
             }
@@ -146,6 +151,7 @@ impl Scenario {
             | Scenario::Mirrors
             | Scenario::MirrorSpeed
             | Scenario::MirrorLateRun
+            | Scenario::MirrorHeldSnapshots
             | Scenario::Erasure
             | Scenario::Reports
             | Scenario::Failing(_)
@@ -165,6 +171,7 @@ impl Scenario {
             Scenario::Mirrors => crate::mirrors::play(world).await,
             Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
             Scenario::MirrorLateRun => crate::mirrors::late_run::play(world).await,
+            Scenario::MirrorHeldSnapshots => crate::mirrors::held_snapshots::play(world).await,
             Scenario::Erasure => crate::erasure::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,

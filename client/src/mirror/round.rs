@@ -142,7 +142,9 @@ impl Mirrors {
             RoundStart::Fresh => None,
         };
         // Without a checkpoint, release nothing: another run can make any of the snapshots the first checkpoint.
-        let first = base.as_ref().map_or(CommitNumber(0), |info| info.number);
+        // After a resync, the old checkpoint still counts here: a round with that goal would only restore it.
+        let checkpoint = role.checkpoint.and_then(|checkpoint| with_id(&all, checkpoint.goal.id));
+        let first = checkpoint.map_or(CommitNumber(0), |info| info.number);
         let own = root.release_before(all, first).await?;
         let goal = match open {
             Some(goal) => goal,

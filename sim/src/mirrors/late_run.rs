@@ -1,11 +1,11 @@
 //! Lets a run stall after it has read the role of a new target, while another run completes the first round.
 
-use super::site::{self, Direction, ROOT, Site};
-use super::{CATCHES_UP, tree};
+use super::site::{self, Direction, Site};
+use super::{CATCHES_UP, run_round, tree};
 use crate::scenario::alive_tasks;
-use crate::verdict::{AnyError, Failure, Verdict};
+use crate::verdict::{Failure, Verdict};
 use crate::world::SimWorld;
-use dfs_client::{ClientSettings, FileName, RoundLimits, RoundProgress, TargetOptions};
+use dfs_client::{RoundLimits, TargetOptions};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -15,13 +15,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let (target, mut other) = Site::start(world, "b.", 1, 1).await?;
     let direction = Direction::add([&source, &target], [&mut one, &mut other], &TargetOptions::default()).await?;
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
-    let round = async |machine| {
-        let (remote, own) =
-            (direction.source_client(machine, ClientSettings::default())?, direction.target_client(machine)?);
-        let mirrors = own.mirrors(FileName::new(ROOT).ok());
-        Box::pin(mirrors.run_round(&remote, RoundLimits::default(), &RoundProgress::default())).await?;
-        Ok::<_, AnyError>(())
-    };
+    let round = |machine| run_round(&direction, machine, RoundLimits::default());
 
     for (machine, node) in target.paths_to(&source).into_iter().filter(|path| path.0 == target.users[2].address()) {
         one.network.cut(machine, node);

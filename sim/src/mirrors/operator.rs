@@ -68,7 +68,7 @@ impl MirrorLife<'_> {
     async fn begin_round(&mut self) {
         self.write_some(self.direction.source).await;
         let time = self.link.delay * self.random.within(12..=50) as u32;
-        drop(timeout(time, run_round(&self.direction, self.limits)).await);
+        drop(timeout(time, run_round(&self.direction, 2, self.limits)).await);
         sleep(Duration::from_secs(2)).await;
     }
 
@@ -98,8 +98,9 @@ impl MirrorLife<'_> {
             sleep(delay).await;
             Box::pin(target.mirrors().promote(true)).await
         };
-        let goal =
-            tokio::join!(biased; promote, run_round(&self.direction, self.limits)).0?.ok_or("there was no target")?;
+        let goal = tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits))
+            .0?
+            .ok_or("there was no target")?;
         let original = snapshot(source, |info| info.id == goal.id).await?;
         Contents::of(target, None).await?.require(&Contents::of(source, Some(&original)).await?, EQUALS_SOURCE)?;
         self.write_some(target).await;

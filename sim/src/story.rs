@@ -51,6 +51,7 @@ use crate::tenants::TENANTS;
 use crate::test_cluster::TestCluster;
 use crate::verdict::Verdict;
 use crate::world::SimWorld;
+use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_core::settings::ClusterSettings;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -66,6 +67,8 @@ pub struct Story {
     shape: ClusterShape,
     beginning: Beginning,
     large_chunks: bool,
+    /// The format level that the cluster is created with.
+    level: FormatLevel,
     nodes_per_host: u64,
     known_metadata: &'static [&'static [u64]],
     script: Box<Script>,
@@ -87,6 +90,7 @@ fn story(name: &'static str, metadata: u64, storage: u64, script: impl AsyncFn(&
         shape: ClusterShape::of(metadata, storage, 2),
         beginning: Beginning::Whole,
         large_chunks: false,
+        level: FormatLevel::NEWEST,
         nodes_per_host: 1,
         known_metadata: &[],
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
@@ -180,6 +184,11 @@ impl Story {
         Story { large_chunks: true, ..self }
     }
 
+    /// Keeps the cluster at the format level of 0.1.0, as before `upgrade finalize`.
+    fn at_first_level(self) -> Story {
+        Story { level: FormatLevel::FIRST, ..self }
+    }
+
     /// Puts this many consecutive storage nodes on each host.
     fn nodes_per_host(self, nodes_per_host: u64) -> Story {
         Story { nodes_per_host, ..self }
@@ -236,6 +245,7 @@ impl Story {
         let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
+            member.build.levels.newest = self.level;
             if member.name().role == Role::Metadata || self.beginning != Beginning::WithoutStorage {
                 member.start().await?;
             }

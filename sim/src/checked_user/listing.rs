@@ -79,12 +79,13 @@ impl CheckedUser<'_> {
         let began = Instant::now();
         let mut uploads: Vec<OpenUpload> = Vec::new();
         let all = async {
+            let mut after = None;
             loop {
-                let after = uploads.last().map(|last| (last.name.clone(), last.blob));
                 let request = ListUploads { prefix: prefix.to_string().into(), after, limit: PAGE_ENTRIES };
                 let page = self.user.client().tree().list_uploads_page(&request).await?;
+                after = page.next_after();
                 uploads.extend(page.uploads);
-                if !page.more {
+                if after.is_none() {
                     return Ok::<_, ClientError>(());
                 }
             }

@@ -7,6 +7,10 @@ use crate::stage::Nodes::{AllMetadata, Follower, Leader, Metadata};
 pub(super) fn all() -> Vec<Story> {
     vec![
         story("files", 3, 3, files).shows("Files can be read within two seconds after the leader loses power."),
+        story("state-directory-at-level-1", 3, 3, state_directory)
+            .shows("A follower keeps a snapshot also if no new format level has synced its directory (33, 54).")
+            .at_first_level()
+            .snapshots_every(200),
         story("state-directory", 3, 3, state_directory)
             .shows("A follower that has received a snapshot keeps it through its first power cut (33, 54).")
             .snapshots_every(200),

@@ -16,6 +16,10 @@ pub(super) fn all() -> Vec<Story> {
         story("user-removed", 3, 3, user_removed)
             .shows("A removed user is locked out at once, also by the next leader and by storage nodes (120, 142).")
             .with_tenants(),
+        story("key-revoked-at-level-1", 3, 3, key_revoked)
+            .shows("A new leader refuses a revoked key also where `apply` does not check it again (120).")
+            .at_first_level()
+            .with_tenants(),
         story("key-revoked", 3, 3, key_revoked)
             .shows("A revoked key is refused by a new leader that has not yet applied the revocation (120).")
             .with_tenants(),

@@ -167,6 +167,8 @@ async fn truncation_fails(stage: &Stage<'_>) {
     stage.expect_error(&mut a, [Truncate(1, 0)], Errno::IO).await;
     stage.recover(AllMetadata).await;
     stage.wait(OUTAGE).await;
-    stage.execute(&mut a, [Close(1)]).await;
     stage.expect_text(&mut b, ReadFile("file".into()), "old").await;
+    stage.execute(&mut b, [WriteFile("file".into(), "new".into())]).await;
+    stage.execute(&mut a, [Close(1)]).await;
+    stage.expect_text(&mut b, ReadFile("file".into()), "new").await;
 }

@@ -10,7 +10,7 @@ mod tests;
 
 pub use release::{directory_to_write, read_compressed, releases, write_compressed};
 
-use sampler::{Rules, Sampler};
+use sampler::{Rules, Sampler, Trace};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::any::type_name;
@@ -96,9 +96,15 @@ impl Catalog {
 
     /// Returns a sample of `T`, and adds the fields and variants of all types that `T` can contain.
     pub fn sample<T: Serialize + DeserializeOwned>(&mut self) -> Sample<T> {
+        self.add_types(|rules, choices| Sampler::run::<T>(rules, choices).1);
+        Sampler::run(&self.rules, &[]).0
+    }
+
+    /// Adds the types in the traces of all choices of variants. It is not generic, because hundreds of types need it.
+    fn add_types(&mut self, trace_of: fn(&Rules, &[u32]) -> Trace) {
         let mut pending = vec![Vec::new()];
         while let Some(choices) = pending.pop() {
-            let (_, trace) = Sampler::run::<T>(&self.rules, &choices);
+            let trace = trace_of(&self.rules, &choices);
             for (place, found) in trace.enums.iter().enumerate() {
                 if self.enums.insert(found.name.clone()) {
                     let before = || trace.enums[..place].iter().map(|earlier| earlier.chosen);
@@ -107,7 +113,6 @@ impl Catalog {
             }
             trace.types.into_iter().for_each(|(name, text)| self.text(format!("type {name}"), text));
         }
-        Sampler::run(&self.rules, &[]).0
     }
 
     /// Returns a sample for each variant of the first enum in `T`, or a single one if there is no enum.

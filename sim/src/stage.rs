@@ -31,7 +31,7 @@ use crate::inspect::InspectionDepth;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::Client;
-use futures_util::future::{FusedFuture, FutureExt};
+use futures_util::future::{FusedFuture, FutureExt, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use operation::PendingResult;
 use std::cell::RefCell;
@@ -126,7 +126,16 @@ impl<'s> Stage<'s> {
 
     /// Runs one step, then checks its time limit and all invariants. `sentence` describes the step in the trace and in
     /// failures.
-    async fn step<T>(&self, sentence: impl Display, step: impl Future<Output = Result<T, AnyError>>) -> T {
+    fn step<'a, T: 'a>(
+        &'a self,
+        sentence: impl Display,
+        step: impl Future<Output = Result<T, AnyError>> + 'a,
+    ) -> LocalBoxFuture<'a, T> {
+        Box::pin(self.run_step(sentence.to_string(), Box::pin(step)))
+    }
+
+    /// Takes a boxed step, so that this function is compiled once per result type, not once per step.
+    async fn run_step<T>(&self, sentence: String, step: LocalBoxFuture<'_, Result<T, AnyError>>) -> T {
         let shared = self.user.shared;
         shared.trace.record("step", format_args!("{sentence}"));
         let began = Instant::now();

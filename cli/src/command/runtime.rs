@@ -4,10 +4,14 @@ use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
-use std::pin::Pin;
+use futures_util::future::LocalBoxFuture;
 
 /// Default limit of threads for blocking jobs. It is that of Tokio.
 pub const THREADS_MAX: usize = 512;
+
+/// The work of a command. It is boxed, so that the code that runs it is compiled once per result type, not once per command.
+type Work<'w, T> = LocalBoxFuture<'w, Result<T, Failure>>;
+type Command<'c, T> = Box<dyn FnOnce(World) -> Work<'c, T> + 'c>;
 
 /// Runs a future to completion in a new Tokio runtime. Does not wait for an unfinished read of standard input.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -16,13 +20,15 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 
 /// Like [`block_on`], with at most `threads` threads for blocking jobs.
 pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_boxed(threads, Box::pin(work))
+}
+
+fn block_on_boxed<T>(threads: usize, work: Work<'_, T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(threads)
         .build()
         .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}")))?;
-    // With a boxed future, the compiler generates the code of the runtime once, not once per command.
-    let work: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(work);
     let outcome = runtime.block_on(work);
     runtime.shutdown_background();
     outcome
@@ -30,6 +36,10 @@ pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Fai
 
 /// Runs a command without signal handling. The command may handle signals itself.
 pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
+    run_boxed(Box::new(|world| Box::pin(command(world))))
+}
+
+fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
     block_on(async {
         let world = World::production("dfs-cli");
         let scope = world.scope.clone();
@@ -42,6 +52,10 @@ pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<
 /// Runs a command until it completes or a signal such as Ctrl-C arrives. On a signal the command's future is dropped,
 /// which cleans up.
 pub fn run_interruptible<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
+    run_boxed_interruptible(Box::new(|world| Box::pin(command(world))))
+}
+
+fn run_boxed_interruptible<T>(command: Command<'_, T>) -> Result<T, Failure> {
     run(async |world| {
         let mut interrupt = Interrupt::listen()?;
         tokio::select! {

@@ -57,10 +57,12 @@ fn encodings_are_those_of_the_releases() {
 
 /// Checks that `T` has no added field above `level`, which would be lost when it is encoded.
 fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, advice: &str) {
-    let [encoded, whole] =
-        [level, FormatLevel::TRIAL].map(|level| catalog_at(level, |catalog| drop(catalog.sample::<T>())));
-    let lost = whole.changed_from(&encoded);
+    let lost = types_with_fields_above(level, |catalog| drop(catalog.sample::<T>()));
     assert!(lost.is_empty(), "{} would lose the added fields of {lost:?}; {advice}", type_name::<T>());
+}
+
+fn types_with_fields_above(level: FormatLevel, add: fn(&mut Catalog)) -> Vec<String> {
+    catalog_at(FormatLevel::TRIAL, add).changed_from(&catalog_at(level, add))
 }
 
 fn add_settings(catalog: &mut Catalog) {

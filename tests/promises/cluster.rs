@@ -314,10 +314,11 @@ pub fn wait_until(condition: &str, is_met: impl FnMut() -> bool) {
 #[track_caller]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 pub fn wait_within(timeout: Duration, condition: &str, mut is_met: impl FnMut() -> bool) {
-    let end = Instant::now() + timeout;
+    let began = Instant::now();
     while !is_met() {
-        assert!(Instant::now() < end, "not within {timeout:?}: {condition}");
-        std::thread::sleep(Duration::from_millis(50));
+        assert!(began.elapsed() < timeout, "not within {timeout:?}: {condition}");
+        // The pause grows, because most conditions start a process, whose CPU time the other tests then lack.
+        std::thread::sleep((began.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(500)));
     }
 }
 
@@ -331,7 +332,10 @@ pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
         state ^= state >> 27;
         state.wrapping_mul(0x2545_f491_4f6c_dd1d)
     };
-    let mut bytes: Vec<u8> = (0..length.div_ceil(8)).flat_map(|_| next().to_le_bytes()).collect();
+    let mut bytes = vec![0; length.next_multiple_of(8)];
+    for word in bytes.as_chunks_mut().0 {
+        *word = next().to_le_bytes();
+    }
     bytes.truncate(length);
     bytes
 }

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// Returns a value of each variant of an enum.
 fn variants<T: Serialize + DeserializeOwned>() -> Vec<T> {
@@ -32,7 +33,8 @@ fn document(name: &str) -> String {
 
 /// Returns the summary of a cluster that is a day old, and has no problem.
 fn sound() -> ClusterSummary {
-    let mut summary = Catalog::default().sample::<ClusterSummary>().value;
+    static SAMPLE: LazyLock<ClusterSummary> = LazyLock::new(|| Catalog::default().sample().value);
+    let mut summary = SAMPLE.clone();
     (summary.problems, summary.metadata_troubled, summary.storage_troubled) = Default::default();
     (summary.repair, summary.usable, summary.unknown_bytes) = Default::default();
     summary.repair.swept = Some(Default::default());

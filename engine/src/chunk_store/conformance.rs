@@ -125,13 +125,13 @@ pub fn chunk(number: u64) -> ChunkId {
 #[must_use]
 pub fn content(seed: u64, length: u32) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let mut bytes = Vec::with_capacity(length as usize + 8);
-    while bytes.len() < length as usize {
+    let mut bytes = vec![0; (length as usize).next_multiple_of(8)];
+    for word in bytes.as_chunks_mut().0 {
         // xorshift64 (Marsaglia, 2003).
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        bytes.extend_from_slice(&state.to_le_bytes());
+        *word = state.to_le_bytes();
     }
     bytes.truncate(length as usize);
     bytes

@@ -56,7 +56,10 @@ struct Tables {
 
 /// Panics unless the state is consistent.
 pub fn check(state: &Memory) {
-    let tables = Tables::read(state);
+    let records = Vec::from_iter(state.pairs.iter().map(|(key, value)| inspect::record(key, value).unwrap().unwrap()));
+    access::check(&records);
+    snapshot::check(&records);
+    let tables = Tables::read(records);
     tables.check_names();
     tables.check_directories();
     tables.check_trash();
@@ -66,17 +69,15 @@ pub fn check(state: &Memory) {
     tables.check_objects(format_level(state).unwrap());
     tables.check_usage();
     tables.check_sessions();
-    access::check(state);
-    snapshot::check(state);
     tables.check_requests(state);
     assert_eq!(unindexed_groups(state, &tables.groups).unwrap(), []);
 }
 
 impl Tables {
-    fn read(state: &Memory) -> Tables {
+    fn read(records: Vec<StateRecord>) -> Tables {
         let mut all = Tables::default();
-        for (key, value) in &state.pairs {
-            match inspect::record(key, value).unwrap().unwrap() {
+        for record in records {
+            match record {
                 StateRecord::Counters((), counters) => all.counters = counters,
                 StateRecord::Entry(key, target) => all.entries.extend([(key, target)]),
                 StateRecord::Inode(id, record) => all.inodes.extend([(id, record)]),

@@ -30,7 +30,7 @@ struct RecordedLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum RecordedStep {
     /// An encoded entry, and the digests after it. A long log has them only after some entries.
-    Entry(Vec<u8>, Option<LogDigests>),
+    Entry(#[serde(with = "crate::encoding::bytes")] Vec<u8>, Option<LogDigests>),
     /// Rows that were written without an entry: by a recovery, or to come close to a limit.
     Rows(Changes),
 }

@@ -261,10 +261,10 @@ impl FileChange {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             FileChange::Write(offset, written) => {
-                bytes.resize(bytes.len().max(offset + written.len()), 0);
+                resize(bytes, bytes.len().max(offset + written.len()));
                 bytes[*offset..offset + written.len()].copy_from_slice(written);
             }
-            FileChange::Length(length) => bytes.resize(*length, 0),
+            FileChange::Length(length) => resize(bytes, *length),
         }
     }
 
@@ -281,6 +281,12 @@ impl FileChange {
             FileChange::Length(_) => {}
         }
     }
+}
+
+/// Like [`Vec::resize`] with zeros, which is slow without optimisation.
+fn resize(bytes: &mut Vec<u8>, length: usize) {
+    bytes.truncate(length);
+    bytes.append(&mut vec![0; length - bytes.len()]);
 }
 
 impl NameChange {

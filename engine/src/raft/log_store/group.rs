@@ -120,7 +120,8 @@ pub(super) fn read(segment: &[u8], offset: usize) -> Found {
 
 /// Returns true if all bytes are zero.
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
+    static ZEROS: [u8; SECTOR_BYTES] = [0; _];
+    bytes.chunks(SECTOR_BYTES).all(|sector| ZEROS.starts_with(sector))
 }
 
 /// Returns the word with which to XOR the payload of a group (records that are written together), so that no sector is
@@ -136,7 +137,10 @@ fn mask_for(payload: &[u8]) -> u32 {
 fn apply_mask(payload: &mut [u8], mask: u32) {
     // Nearly all groups need no mask.
     if mask != 0 {
-        payload.iter_mut().zip(mask.to_le_bytes().into_iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+        let repeated = u128::from(mask) * 0x1_0000_0001_0000_0001_0000_0001;
+        let (blocks, rest) = payload.as_chunks_mut();
+        blocks.iter_mut().for_each(|block| *block = (u128::from_le_bytes(*block) ^ repeated).to_le_bytes());
+        rest.iter_mut().zip(repeated.to_le_bytes()).for_each(|(byte, mask)| *byte ^= mask);
     }
 }
 
@@ -145,6 +149,15 @@ mod tests {
     use super::*;
 
     const HEADER: GroupHeader = GroupHeader { log: 7, segment: 3, offset: 512, previous: 9 };
+
+    #[test]
+    fn the_mask_repeats_every_four_bytes() {
+        for length in 0..50 {
+            let mut payload = vec![0x80; length];
+            apply_mask(&mut payload, 0x0403_0201);
+            assert_eq!(payload, [0x81, 0x82, 0x83, 0x84].repeat(13)[..length]);
+        }
+    }
 
     fn segment(payload: &[u8]) -> Vec<u8> {
         let mut segment = vec![0; 512];

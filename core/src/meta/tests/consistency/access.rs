@@ -1,20 +1,19 @@
 //! Checks the indexes of grants, the marks that grants cause, and what each user has of each resource.
 
-use super::super::super::inspect::{self, InodeRecord, Resource, StateRecord};
-use super::super::Memory;
+use super::super::super::inspect::{InodeRecord, Resource, StateRecord};
 use crate::encoding;
 use crate::limit::SMALL_RESULT_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub fn check(state: &Memory) {
+pub fn check(records: &[StateRecord]) {
     let (mut grants, mut index, mut marked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let (mut authors, mut by_author) = (BTreeMap::new(), BTreeMap::new());
     let (mut counted, mut allotments) = (BTreeMap::new(), BTreeMap::new());
     let (mut listed, mut expired_locks) = (BTreeSet::new(), BTreeSet::new());
     let mut count = |user, resource, amount| *counted.entry((user, resource)).or_default() += amount;
     let has_grants = |record: &InodeRecord| record.directory().is_some_and(|state| state.marks.has_grants);
-    for (key, value) in &state.pairs {
-        match inspect::record(key, value).unwrap().unwrap() {
+    for record in records {
+        match record.clone() {
             StateRecord::Grants(id, all) => grants.extend(all.0.into_iter().map(|(to, rights)| ((to, id), rights))),
             StateRecord::GrantedTo((to, id), grant) => {
                 authors.insert((to.clone(), grant.author, id), grant.rights);

@@ -1,19 +1,18 @@
 //! Checks that the tables of snapshots agree with each other, with the marks, and with the blobs.
 
-use super::super::super::inspect::{self, BlobState, StateRecord};
-use super::super::Memory;
+use super::super::super::inspect::{BlobState, StateRecord};
 use crate::meta::inode::past;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub fn check(state: &Memory) {
+pub fn check(records: &[StateRecord]) {
     let [mut roots, mut marked] = [(); 2].map(|()| BTreeSet::new());
     let [mut listed, mut snapshots, mut named, mut deleted] = [(); 4].map(|()| BTreeSet::new());
     let [mut rows, mut index, mut numbered] = [(); 3].map(|()| BTreeSet::new());
     let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
     let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), (0, 0));
     let (mut mirrors, mut checkpoints) = (0, BTreeSet::new());
-    for (key, value) in &state.pairs {
-        match inspect::record(key, value).unwrap().unwrap() {
+    for record in records {
+        match record.clone() {
             StateRecord::Counters((), counters) => {
                 counted = (*counters.snapshot_roots, *counters.snapshot_bytes);
                 mirrors -= counters.mirrors.cast_signed();

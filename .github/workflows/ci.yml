@@ -18,15 +18,19 @@ concurrency:
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # The checks install Debian packages, and mount as root.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 90 }}
     steps:
       - uses: actions/checkout@v4
         with:
-          # scripts/upgrade builds the previous commit.
-          fetch-depth: 2
+          # scripts/upgrade builds the last release.
+          fetch-depth: 0
           persist-credentials: false
-      - name: Install the programs for the tests of the mount
-        run: sudo apt-get update -qq && sudo apt-get install -qqy fuse3 rsync sqlite3
+      - name: Let root use the checkout of the runner
+        run: git config --global --add safe.directory "$PWD"
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
       - run: .ci/run

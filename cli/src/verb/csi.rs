@@ -13,7 +13,7 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli csi setup k8s/prod | kubectl apply -f -
-  helm install dfs packaging/helm
+  helm install dfs packaging/helm --set image=IMAGE
 
 The chart runs the other three commands. See docs/KUBERNETES.md.";
 

@@ -118,6 +118,7 @@ impl ClusterArgs {
             connect_timeout: timeout,
             operation_timeout: timeout,
             too_few_nodes_timeout: usual.too_few_nodes_timeout.min(timeout),
+            trash_timeout: usual.trash_timeout.min(timeout),
             read_timeout: timeout,
             ..usual
         }

@@ -104,8 +104,9 @@ fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
         own(&format!("rm escape-{round}/a")).succeeds();
         own(&format!("s3 bucket remove escape-{round}")).succeeds();
     }
-    let refused = own("s3 bucket create escape-3");
-    assert_eq!(refused.code, 12, "{}", refused.stderr);
+    let mut create = s3.cluster.command(&["s3", "bucket", "create", "escape-3", "--cluster"]);
+    // This allows less time than a client that waits for the trash needs.
+    CommandResult::wait(create.arg(&file).spawn().unwrap()).fails(12, "dfs-cli purge -r BUCKET");
 
     for line in [
         "mkdir home/escaper/x",

@@ -60,7 +60,8 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     let names: Vec<_> = fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len() as u64, FILES);
     let read = cost(&second, || names.iter().for_each(|name| drop(fs::read(second.root.join(name)).unwrap())));
-    assert!(read.requests <= 2 * FILES + 2 * read.seconds, "{read:?}");
+    // On a busy machine, caches that expire cost about two requests per second.
+    assert!(read.requests <= 2 * FILES + 4 * read.seconds, "{read:?}");
 
     wait_until("`ls -l` needs no request for each file", || cost(&second, || second.run("ls -l")).requests < 10);
 

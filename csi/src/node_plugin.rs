@@ -131,6 +131,8 @@ impl NodePlugin {
                 Ok(found.map(drop).map_err(|errno| Failure::local_file("read", &staging.path, &errno.into()))?)
             }
             Err(_) => {
+                // Do not blame the cluster if the mount process has got stuck since the last probe.
+                self.probes.run(&self.world, staging, Staging::is_live).await?;
                 Err(Code::UNAVAILABLE
                     .because("the storage cluster is unavailable: the mount of the volume gets no reply"))
             }

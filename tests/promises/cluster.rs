@@ -280,13 +280,23 @@ impl From<Output> for CommandResult {
     }
 }
 
-fn pid(child: &Child) -> Pid {
+pub fn pid(child: &Child) -> Pid {
     Pid::from_raw(i32::try_from(child.id()).expect("a process id")).expect("a process id")
 }
 
 /// Sends a signal such as SIGTERM to a child process.
 pub fn signal(child: &Child, signal: Signal) {
     kill_process(pid(child), signal).expect("the process exists");
+}
+
+/// Sends SIGSTOP, and waits until all threads of the process have stopped. On a busy machine, they keep running for a while.
+pub fn suspend(process: Pid) {
+    kill_process(process, Signal::STOP).expect("the process exists");
+    wait_within(TIMEOUT, "the process has stopped", || {
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process exists").flatten();
+        let mut states = threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
+        states.all(|status| status.is_ok_and(|status| status.contains("State:\tT")))
+    });
 }
 
 /// Waits until a process ends. Kills the process after `timeout`.

@@ -1,6 +1,6 @@
 //! Tests how clusters are started, configured and stopped.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, wait_until};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, suspend, wait_until};
 use rustix::process::{Signal, kill_process};
 use std::net::UdpSocket;
 use std::path::Path;
@@ -184,7 +184,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     cluster.run(&["settings", "set", "heartbeat_interval_ms=200ms", "suspect_after_ms=1s"]).succeeds();
     let data = cluster.scratch();
     let first = cluster.process("storage-1");
-    kill_process(first, Signal::STOP).unwrap();
+    suspend(first);
     let duplicate = start_duplicate(&cluster, data.path(), &[]);
     wait_until("the second process has registered", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
     kill_process(first, Signal::CONT).unwrap();

@@ -1,6 +1,6 @@
 //! Tests nodes that hang: the test pauses their processes with SIGSTOP.
 
-use crate::cluster::{Cluster, TIMEOUT, bytes, finish};
+use crate::cluster::{Cluster, TIMEOUT, bytes, finish, suspend};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ pub struct PausedNode(Pid);
 impl PausedNode {
     pub fn new(cluster: &Cluster, node: &str) -> PausedNode {
         let pid = cluster.process(node);
-        kill_process(pid, Signal::STOP).unwrap();
+        suspend(pid);
         PausedNode(pid)
     }
 }

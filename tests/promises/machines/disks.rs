@@ -1,7 +1,7 @@
 //! Tests `serve`, `disks` and `doctor`.
 
 use super::Site;
-use crate::cluster::{TIMEOUT, wait_until};
+use crate::cluster::{TIMEOUT, suspend, wait_until};
 use crate::machines::CommandResult;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
@@ -38,7 +38,7 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     let killed = process(&site, 1, 3);
     kill_process(killed, Signal::KILL).unwrap();
     wait_until("the node was restarted", || site.log(1).contains("storage-3 has ended"));
-    kill_process(process(&site, 1, 4), Signal::STOP).unwrap();
+    suspend(process(&site, 1, 4));
     site.until_state("storage-4", "dead");
     site.until_state("storage-3", "alive");
     site.put(2);
@@ -110,7 +110,7 @@ fn a_disk_that_hangs_delays_no_command_for_long() {
     assert!(listed.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")), "{listed}");
     assert!(site.run(1, "doctor").fails(1, "problem").stdout.contains("/b has not responded"));
 
-    kill_process(process(&site, 1, 2), Signal::STOP).unwrap();
+    suspend(process(&site, 1, 2));
     assert_eq!(site.stop(1), Some(0));
 }
 
@@ -152,7 +152,7 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.run(1, "disks replace b e --same-disk").fails(6, "still works");
     site.until_repaired();
     let failed = process(&site, 1, 2);
-    kill_process(failed, Signal::STOP).unwrap();
+    suspend(failed);
     fs::remove_dir_all(site.path("b")).unwrap();
     kill_process(failed, Signal::KILL).unwrap();
     site.until_state("storage-2", "dead");
@@ -231,7 +231,7 @@ fn doctor_passes_only_a_gateway_that_works() {
 
     let finds = |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
     let gateway = process_of(&site, 2, "gateway", 1);
-    kill_process(gateway, Signal::STOP).unwrap();
+    suspend(gateway);
     finds(&format!("gateway-1 at {address}: no response"));
     kill_process(gateway, Signal::CONT).unwrap();
     for name in ["gateway-1", "host"] {

@@ -3,7 +3,7 @@
 mod kubelet;
 
 use super::{is_skipped, lacks_root};
-use crate::cluster::{Cluster, bytes, wait_until};
+use crate::cluster::{Cluster, bytes, suspend, wait_until};
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
 use kubelet::{Kubelet, Manner, PARTS, capability, size};
@@ -100,7 +100,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
         assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
     }
     let stuck = kubelet.mount_process(&volume);
-    kill_process(stuck, Signal::STOP).unwrap();
+    suspend(stuck);
     kubelet.fails(&kubelet.publishing_of(&volume, "waiting"), Code::UNAVAILABLE, "does not respond");
     kubelet.unpublish(&volume, "waiting");
     kill_process(stuck, Signal::CONT).unwrap();
@@ -267,7 +267,7 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     let (mut input, leader) = (writer.stdin.take().unwrap(), kubelet.cluster.process("metadata-1"));
     input.write_all(b"o").unwrap();
     wait_until("the file is open", || path.metadata().is_ok_and(|file| file.len() == 1));
-    kill_process(leader, Signal::STOP).unwrap();
+    suspend(leader);
     input.write_all(b"ne").unwrap();
     // The mount knows the attributes of its root for a second.
     wait_until("a further pod is told why it cannot start", || {

@@ -1,7 +1,7 @@
 //! Runs a further gateway with settings of its own, as a child of the test.
 
 use super::S3;
-use crate::cluster::{TIMEOUT, executable, finish, signal, wait_within};
+use crate::cluster::{TIMEOUT, executable, finish, pid, signal, suspend, wait_within};
 use crate::metrics::{metrics, value};
 use rustix::process::Signal;
 use std::fs::File;
@@ -60,12 +60,7 @@ impl GatewayProcess {
 
     /// Stops the process, and waits until all its threads stand still.
     pub fn pause(&self) {
-        self.signal(Signal::STOP);
-        let tasks = format!("/proc/{}/task", self.child.as_ref().unwrap().id());
-        wait_within(TIMEOUT, "the gateway stands still", || {
-            let mut states = std::fs::read_dir(&tasks).unwrap().flatten().map(|task| task.path().join("status"));
-            states.all(|path| std::fs::read_to_string(path).is_ok_and(|status| status.contains("State:\tT")))
-        });
+        suspend(pid(self.child.as_ref().unwrap()));
     }
 
     /// Sends SIGTERM, and waits until the gateway refuses connections.

@@ -96,7 +96,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
         @if let Some(Forecast { full_in, observed }) = forecast {
             br;
             @if let Some(time) = full_in { "Full in " (rough(time)) " at the rate of the last " } @else { "No growth in the last " }
-            (rough(observed))
+            @if observed.as_secs() < 120 { "minute" } @else { (rough(observed)) }
         }
     };
     let files_note = html! {

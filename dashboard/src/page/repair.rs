@@ -43,6 +43,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
         (0, _) if repair.copies_under_way + summary.pending_copies > 0 => Tone::Notice.badge("Copies are being made"),
         (0, _) => Tone::Good.badge("Nothing to repair"),
         (_, Some(left)) => {
+            let left = left.max(std::time::Duration::from_secs(1));
             let end = WallTime(report.at.0.saturating_add(whole_milliseconds(left)));
             Tone::Notice.badge(format_args!("Ends in about {}, at {} UTC", rounded(left), time_of_day(end)))
         }

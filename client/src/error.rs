@@ -201,7 +201,9 @@ impl ErrorKind {
             }
             Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
             Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => ErrorKind::Denied,
-            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom => ErrorKind::Quota,
+            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom | Rule::RemovedBucketsFull => {
+                ErrorKind::Quota
+            }
             _ => ErrorKind::Refused,
         }
     }

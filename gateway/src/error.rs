@@ -130,7 +130,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::AccessKeyExists
         | BucketRefusal::TooManyAccessKeys => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return key_conflict(refusal),
-        BucketRefusal::NoRoom => return quota_exceeded(refusal),
+        BucketRefusal::NoRoom | BucketRefusal::RemovedBucketsFull => return quota_exceeded(refusal),
     };
     let advice = match refusal {
         BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {

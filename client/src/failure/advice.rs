@@ -94,6 +94,7 @@ fn hint(error: &ClientError) -> Option<String> {
             BucketRefusal::TooManyBuckets { user, .. } => {
                 return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));
             }
+            BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
             BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
             BucketRefusal::NameTaken => "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket",
             BucketRefusal::NotEmpty => "delete its objects and versions first, or keep its files with --keep-files",

@@ -145,6 +145,7 @@ impl BucketRefusal {
             | BucketRefusal::NameReserved
             | BucketRefusal::AlreadyOwned
             | BucketRefusal::TooManyBuckets { .. }
+            | BucketRefusal::RemovedBucketsFull
             | BucketRefusal::NotEmpty
             | BucketRefusal::IsBucket
             | BucketRefusal::Sealed

@@ -402,4 +402,7 @@ pub enum BucketRefusal {
         /// The longest retention that is allowed.
         days: u32,
     },
+    /// The removed buckets of the user have more in the trash than its quota. That lasts until the items expire or are purged.
+    #[error("the removed buckets of this user have more in the trash than its quota allows")]
+    RemovedBucketsFull,
 }

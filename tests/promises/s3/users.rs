@@ -1,6 +1,6 @@
 //! What one user can and cannot do to the others: quotas, object lock, purges and owners of buckets.
 
-use super::S3;
+use super::{S3, key_in};
 use crate::cluster::{CommandResult, bytes};
 
 fn run(s3: &S3, line: &str) -> CommandResult {
@@ -107,6 +107,8 @@ fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
     let mut create = s3.cluster.command(&["s3", "bucket", "create", "escape-3", "--cluster"]);
     // This allows less time than a client that waits for the trash needs.
     CommandResult::wait(create.arg(&file).spawn().unwrap()).fails(12, "dfs-cli purge -r BUCKET");
+    let key = key_in(&s3.cluster.json(&["s3", "key", "create", "--user", "escaper"]));
+    S3 { key, ..s3.clone() }.put("/escape-3").send().fails(403, "QuotaExceeded");
 
     for line in [
         "mkdir home/escaper/x",

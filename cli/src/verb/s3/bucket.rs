@@ -1,18 +1,16 @@
 //! `s3 bucket`: creates, adopts, lists and removes buckets.
 
-use crate::command::connect::{self, ClusterArgs};
+use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{Client, ClientError, ClientSettings};
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket, Versioning};
-use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -119,10 +117,8 @@ impl BucketArgs {
         | BucketVerb::Set { cluster, .. }
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
-        // Do not wait for the trash: nothing frees that of removed buckets early.
-        let settings = ClientSettings { trash_timeout: Duration::ZERO, ..cluster.settings() };
         run_with_client(
-            |world| connect::open(world, &cluster.path()?, settings),
+            |world| cluster.client(world),
             async |_, client| match &self.verb {
                 BucketVerb::Create { object_lock, bucket } => {
                     create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() }).await
@@ -148,11 +144,7 @@ impl NewBucketArgs {
 }
 
 async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {
-    let bucket = client.buckets().create(&request).await.map_err(|error| match error {
-        ClientError::Refused(Refusal::TrashFull) => Failure::from(error)
-            .hint("they are in the trash of removed buckets; an administrator can run: dfs-cli purge -r BUCKET"),
-        error => error.into(),
-    })?;
+    let bucket = client.buckets().create(&request).await?;
     note(format_args!("{} is now a bucket of {}", bucket.name, bucket.owner));
     Ok(())
 }

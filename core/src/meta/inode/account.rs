@@ -8,8 +8,7 @@ use crate::id::InodeId;
 use crate::meta::record::{AccountRecord, Amount};
 use crate::meta::state::{ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::Quota;
-use crate::refusal::Refusal;
+use crate::model::{BucketRefusal, Quota};
 
 /// Maximum number of removed buckets of one user that have something in the trash.
 const REMOVED_BUCKETS_MAX: usize = 1000;
@@ -83,8 +82,8 @@ pub fn remember_removed(tx: &mut Transaction<'_>, user: &str, bucket: InodeId) {
     tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), bucket), &());
 }
 
-/// Fails with [`Refusal::TrashFull`] if the removed buckets of a user have more in the trash than its quota. Each new bucket could add
-/// as much again.
+/// Fails with [`BucketRefusal::RemovedBucketsFull`] if the removed buckets of a user have more in the trash than its quota. Each new
+/// bucket could add as much again.
 pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result<(), MetadataError> {
     let (mut trash, mut count) = (Amount::default(), 0);
     for directory in directories(view, user)? {
@@ -92,7 +91,7 @@ pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result
         (trash, count) = (trash + own, count + usize::from(own.files > 0));
     }
     let is_full = count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
-    if is_full { Err(Refusal::TrashFull.into()) } else { Ok(()) }
+    if is_full { Err(BucketRefusal::RemovedBucketsFull.into()) } else { Ok(()) }
 }
 
 /// Returns the amount that a removed directory has in the trash, or zero if the directory is still in the tree.

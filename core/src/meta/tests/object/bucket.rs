@@ -3,6 +3,28 @@
 use super::access::user;
 use super::*;
 use crate::id::History;
+use crate::meta::tests::quota::bytes;
+use crate::model::ChangeUser;
+
+#[test]
+fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_quota() {
+    let mut machine = Machine::checked();
+    machine.signer = machine.add_signer("eve");
+    let change = ChangeUser { name: "eve".to_owned(), quota: bytes(100).into(), ..Default::default() };
+    machine.as_admin(|machine| machine.once(change)).unwrap();
+    for name in ["first", "second"] {
+        let (bucket, file) = (machine.once(new_bucket(name)).unwrap().directory, format!("{name}/a"));
+        machine.as_admin(|machine| {
+            machine.store(&file, 60).unwrap();
+            machine.remove(&file);
+        });
+        machine.once(RemoveBucket { bucket, keeps_files: false }).unwrap();
+    }
+    let refusal = machine.once(new_bucket("third")).unwrap_err();
+    assert_eq!((refusal.is_retryable(), refusal), (false, BucketRefusal::RemovedBucketsFull.into()));
+    machine.as_admin(|machine| machine.purge("first/"));
+    machine.once(new_bucket("third")).unwrap();
+}
 
 #[test]
 fn a_request_for_a_removed_bucket_does_not_bring_it_back() {

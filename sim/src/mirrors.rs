@@ -4,6 +4,7 @@
 
 pub mod held_snapshots;
 pub mod late_run;
+pub mod lost_base;
 mod operator;
 mod site;
 pub mod speed;
@@ -32,6 +33,8 @@ const EQUALS_SOURCE: &str = "mirrors-equal-sources";
 const CATCHES_UP: &str = "mirrors-catch-up";
 /// Name of the promise that each acknowledged write is in the tree or in a snapshot, whatever the switches.
 const KEEPS_WRITES: &str = "switches-keep-writes";
+/// Name of the promise that `status` shows a mirror that cannot go on.
+const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
 
 /// The number of periods in a life.
 const PERIODS: usize = 8;

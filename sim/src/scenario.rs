@@ -32,6 +32,8 @@ pub enum Scenario {
     MirrorLateRun,
     /// A mirror is resynced while its source has too many snapshots.
     MirrorHeldSnapshots,
+    /// The source of a mirror loses the snapshot of the checkpoint.
+    MirrorLostBase,
     /// Erasure coding is turned on and off, with faults.
     Erasure,
     /// The story (scripted test) with this name.
@@ -70,6 +72,7 @@ impl Scenario {
             Scenario::MirrorSpeed,
             Scenario::MirrorLateRun,
             Scenario::MirrorHeldSnapshots,
+            Scenario::MirrorLostBase,
             Scenario::Erasure,
         ];
         first.into_iter().chain(stories).chain(last).collect()
@@ -86,6 +89,7 @@ impl Scenario {
             Scenario::MirrorSpeed => "mirror-speed",
             Scenario::MirrorLateRun => "mirror-late-run",
             Scenario::MirrorHeldSnapshots => "mirror-held-snapshots",
+            Scenario::MirrorLostBase => "mirror-lost-base",
             Scenario::Erasure => "erasure",
             Scenario::Story(name) => name,
             Scenario::Reports => "reports",
@@ -111,6 +115,7 @@ impl Scenario {
                 "A run that has missed the first round of a mirror does not delete its snapshot."
             }
             Scenario::MirrorHeldSnapshots => "A resync fails while holds prevent a new snapshot, and then catches up.",
+            Scenario::MirrorLostBase => "A mirror whose source lacks the common snapshot says so, and can be resynced.",
             Scenario::Erasure => {
                 "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
             }
@@ -152,6 +157,7 @@ impl Scenario {
             | Scenario::MirrorSpeed
             | Scenario::MirrorLateRun
             | Scenario::MirrorHeldSnapshots
+            | Scenario::MirrorLostBase
             | Scenario::Erasure
             | Scenario::Reports
             | Scenario::Failing(_)
@@ -172,6 +178,7 @@ impl Scenario {
             Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
             Scenario::MirrorLateRun => crate::mirrors::late_run::play(world).await,
             Scenario::MirrorHeldSnapshots => crate::mirrors::held_snapshots::play(world).await,
+            Scenario::MirrorLostBase => crate::mirrors::lost_base::play(world).await,
             Scenario::Erasure => crate::erasure::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,

@@ -2,7 +2,7 @@
 
 use super::site::{self, Direction, ROOT, Site};
 use super::tree::{self, Contents};
-use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorLife, run_round, serve, write_once};
+use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorLife, SHOWS_FAULTS, run_round, serve, write_once};
 use crate::checked_user::CheckedUser;
 use crate::operator::{read_backup, replace_metadata};
 use crate::verdict::{AnyError, Failure, Verdict};
@@ -19,8 +19,6 @@ use dfs_core::wire::metadata::{
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Name of the promise that `status` shows a mirror that cannot go on.
-const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
 /// Name of the promise that a site takes no writes after a demotion or a recovery.
 const ONE_SITE_WRITES: &str = "one-site-writes";
 /// What can happen between two periods. Each entry is equally likely.

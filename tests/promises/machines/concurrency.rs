@@ -1,7 +1,7 @@
 //! Tests commands that change one machine at the same time, or right after each other.
 
 use super::Site;
-use crate::cluster::{TIMEOUT, finish, signal, wait_until};
+use crate::cluster::{TIMEOUT, finish, pid, signal, suspend, wait_until};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::net::UdpSocket;
@@ -15,9 +15,7 @@ fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> (Option<i32>, 
     let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
     wait_until("the command has found the lock", || read("output").contains("waiting for another command"));
     assert_eq!(read("m1/machine.toml"), before);
-    signal(&command, Signal::STOP);
-    let status = format!("/proc/{}/status", command.id());
-    wait_until("the command has stopped", || fs::read_to_string(&status).unwrap().contains("(stopped)"));
+    suspend(pid(&command));
     lock.unlock().unwrap();
     meanwhile();
     signal(&command, Signal::CONT);
@@ -147,7 +145,7 @@ fn a_service_that_has_missed_a_leave_ends() {
     let (site, invitation) = joined();
     site.start(1);
     site.until_whole(1, 2);
-    signal(&site.services.lock()[&1], Signal::STOP);
+    suspend(pid(&site.services.lock()[&1]));
     assert!(site.run(1, "leave --yes").succeeds().stderr.contains("has not stopped storage-2"));
     site.join(1, &invitation, "--data c --port 7101").succeeds();
     signal(&site.services.lock()[&1], Signal::CONT);

@@ -1,7 +1,7 @@
 //! Operators see hosts and disks: their names, their failures, their reboots and their addresses.
 
 use super::Site;
-use crate::cluster::{Cluster, signal, wait_until};
+use crate::cluster::{Cluster, pid, signal, suspend, wait_until};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use std::fs;
@@ -132,7 +132,7 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
     let text = fs::read_to_string(&settings).unwrap().replace("/a2", "/a3").replace(&site.address(2), &site.address(3));
     fs::write(settings, text).unwrap();
     // Pause the original service, so that it does not report again. Its node keeps running.
-    signal(&site.services.lock()[&2], Signal::STOP);
+    suspend(pid(&site.services.lock()[&2]));
     site.start(3);
     // The service tests the disk only after its first report.
     wait_until("the clone has reported", || site.log(3).contains("the disk of storage-2 has failed"));

@@ -36,6 +36,8 @@ fn previous_build() -> String {
 /// A cluster that the previous build has created with `init` and `join`, with each door of both builds.
 struct MixedCluster {
     previous: String,
+    /// Whether the previous build is 0.1.0, which has no snapshots, mirrors or erasure coding.
+    is_from_level_1: bool,
     /// Those of the previous build come first.
     doors: Vec<Door>,
     /// The access key of the user `dev`.
@@ -45,8 +47,13 @@ struct MixedCluster {
 
 impl MixedCluster {
     fn start() -> MixedCluster {
-        let mut mixed =
-            MixedCluster { previous: previous_build(), doors: Vec::new(), key: Value::Null, site: Site::new() };
+        let mut mixed = MixedCluster {
+            previous: previous_build(),
+            is_from_level_1: false,
+            doors: Vec::new(),
+            key: Value::Null,
+            site: Site::new(),
+        };
         let (previous, site) = (mixed.previous.clone(), &mixed.site);
         let add = |program: &str, machine: u8, line: String| {
             mixed.attempt(program, machine, &format!("{line} {}", site.host(machine))).succeeds();
@@ -76,6 +83,7 @@ impl MixedCluster {
             doors.extend([Door::CommandLine(program.to_owned()), Door::Gateway(address)]);
         }
         let gateway = format!("{}:7900", site.address(4));
+        mixed.is_from_level_1 = site.json("upgrade status")["level"] == FormatLevel::FIRST.0;
         (mixed.key, mixed.doors) = (key, doors);
         for bucket in BUCKETS.iter().chain(&["large"]) {
             mixed.s3(&gateway, "PUT", bucket).send().succeeds();
@@ -219,7 +227,7 @@ impl MixedCluster {
         if let Door::Mount(root) = old {
             let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
-            assert!(!root.join("plain/.snapshots").exists(), "a mount of 0.1.0 sees no snapshots");
+            assert_eq!(root.join("plain/.snapshots").exists(), !self.is_from_level_1, "only 0.1.0 sees no snapshots");
         }
     }
 
@@ -252,11 +260,13 @@ impl MixedCluster {
             let nodes = site.json("nodes");
             nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_u64()).sum::<u64>()
         };
-        wait_until("the old client is recorded", || {
-            self.run(&self.previous, "ls");
-            site.json("erasure status")["old_clients"] != serde_json::json!([])
-        });
-        site.admin("erasure on --yes").fails(6, "clients of 0.1.0");
+        if self.is_from_level_1 {
+            wait_until("the old client is recorded", || {
+                self.run(&self.previous, "ls");
+                site.json("erasure status")["old_clients"] != serde_json::json!([])
+            });
+            site.admin("erasure on --yes").fails(6, "clients of 0.1.0");
+        }
         let (before, size) = (used(), (self.old_doors().len() * LARGE_BYTES) as u64);
         site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
         site.admin("erasure on --yes --force").succeeds();
@@ -320,8 +330,10 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
             mixed.assert_states_agree();
         }
     }
-    for line in ["erasure on --yes", "snapshot create plain early", "mirror allow plain early", "csi setup k8s"] {
-        mixed.site.admin(line).fails(6, "level 2");
+    if mixed.is_from_level_1 {
+        for line in ["erasure on --yes", "snapshot create plain early", "mirror allow plain early", "csi setup k8s"] {
+            mixed.site.admin(line).fails(6, "level 2");
+        }
     }
     mixed.run(this_build(), "upgrade finalize --backup backup");
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::NEWEST.0);

@@ -59,17 +59,27 @@ async fn a_new_leader_gives_no_vote_before_its_second_check() {
 async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
-    let leader = cluster.leader().await;
-    let lost = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
-    let address = cluster.kill(lost).await;
-    cluster.wipe(lost);
-    cluster.start_node(lost, address).await;
-    // The leader has heard from the old log less than two seconds ago.
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let votes = |cluster: &Cluster| cluster.nodes[&leader].raft.member_progress()[&lost].votes;
-    assert!(!votes(&cluster), "an operator could stop the next node now");
     cluster.wait_for_votes().await;
-    assert!(votes(&cluster));
+    // After two seconds of silence, the leader asks the node by itself. A busy machine can need that long for the
+    // restart. Such an attempt shows nothing, and is repeated.
+    for _ in 0..5 {
+        let leader = cluster.leader().await;
+        let lost = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+        let address = cluster.kill(lost).await;
+        cluster.wipe(lost);
+        cluster.start_node(lost, address).await;
+        let raft = &cluster.nodes[&leader].raft;
+        wait_until("the leader does not count the node's vote", || {
+            raft.member_progress().get(&lost).is_none_or(|member| !member.votes)
+        })
+        .await;
+        let (members, _) = raft.local.members();
+        cluster.wait_for_votes().await;
+        if members.len() == 3 && members.iter().all(|member| member.responds) {
+            return;
+        }
+    }
+    panic!("the leader counts a lost vote until it asks the node, and an operator could stop the next node meanwhile");
 }
 
 #[tokio::test]

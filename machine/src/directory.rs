@@ -34,6 +34,8 @@ const SERVICE_USER: &str = "dfs";
 pub const FILE: &str = "machine.toml";
 /// The name of the key and the certificate of the host.
 pub const HOST: &str = "host";
+/// The prefix of the names of keys whose nodes have no number yet.
+pub(crate) const PENDING: &str = "joining-";
 /// Exists while `init` has not finished.
 pub const INITIALISING: &str = "initialising";
 /// How long a command waits for the lock of the directory before it says so.
@@ -205,8 +207,16 @@ impl MachineDirectory {
     pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
         self.remove(FILE)?;
         self.mirror_files()?.iter().try_for_each(|name| self.remove(name))?;
+        self.file_names(PENDING, ".key")?.iter().try_for_each(|name| self.remove(name))?;
         file.nodes.iter().try_for_each(|node| self.remove_identity(node.name))?;
         self.remove_identity(HOST).and_then(|()| self.remove("ca.pem"))
+    }
+
+    /// Returns the names of the files that have this prefix and this suffix.
+    pub(crate) fn file_names(&self, prefix: &str, suffix: &str) -> Result<Vec<String>, Failure> {
+        let names = self.system.list(self.root()).map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
+        let names = names.into_iter().filter_map(|name| name.into_string().ok());
+        Ok(names.filter(|name| name.starts_with(prefix) && name.ends_with(suffix)).collect())
     }
 
     /// Removes a file durably, if it exists.

@@ -3,7 +3,7 @@
 //! The keys are stored before they are sent, as `joining-ROLE-N.key`. So a command that is interrupted and repeated sends the same ones, and gets
 //! the same numbers without using up its invitation.
 
-use super::directory::{HOST, MachineDirectory};
+use super::directory::{HOST, MachineDirectory, PENDING};
 use super::disk::{NamedPath, NewDirectory};
 use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
@@ -233,7 +233,7 @@ impl<'d> Enrolment<'d> {
 
     /// Returns the name under which the key of a new node is stored until it has a number.
     pub fn pending_name(role: Role, place: usize) -> String {
-        format!("joining-{role}-{}", place + 1)
+        format!("{PENDING}{role}-{}", place + 1)
     }
 
     /// Returns the stored key with this name, or stores a new one and adds its name to `drawn`.
@@ -263,7 +263,7 @@ impl<'d> Enrolment<'d> {
 
     /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
     async fn send_keys(&self, world: &World, client: &Client) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
-        let mut may_start_again = self.directory.find()?.is_none();
+        let (is_new_machine, mut may_start_again) = (self.directory.find()?.is_none(), true);
         loop {
             let (mut drawn, mut keys) = (Vec::new(), Vec::new());
             let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
@@ -271,10 +271,12 @@ impl<'d> Enrolment<'d> {
                 keys.push((node.role, self.key(world, name, &mut drawn)?));
             }
             match client.joining().join(host_key, &self.file.name, &keys).await {
-                // An administrator has removed the host that an interrupted command has left.
-                Err(ClientError::Refused(Refusal::Revoked)) if may_start_again => {
+                // An interrupted command has left keys, whose host or node was removed or revoked since.
+                Err(ClientError::Refused(Refusal::Revoked | Refusal::NodeRemoved)) if may_start_again => {
                     may_start_again = false;
-                    self.directory.remove_identity(HOST)?;
+                    if is_new_machine {
+                        self.directory.remove_identity(HOST)?;
+                    }
                     self.pending_names().iter().try_for_each(|name| self.directory.remove_identity(name))?;
                 }
                 // After any other error, the cluster may have the keys.

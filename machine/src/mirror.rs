@@ -57,9 +57,7 @@ impl MachineDirectory {
 
     /// Returns the names of the client files of all mirrors, also of those that `mirror add` has refused.
     pub(crate) fn mirror_files(&self) -> Result<Vec<String>, Failure> {
-        let names = self.system.list(self.root()).map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
-        let names = names.into_iter().filter_map(|name| name.into_string().ok());
-        Ok(names.filter(|name| name.starts_with("mirror-") && name.ends_with(".toml")).collect())
+        self.file_names("mirror-", ".toml")
     }
 
     /// Deletes the client files of a mirror.

@@ -152,3 +152,19 @@ fn a_service_that_has_missed_a_leave_ends() {
     wait_until("the service ends", || site.log(1).contains("start the service again"));
     assert_eq!(site.stop(1), Some(1));
 }
+
+#[test]
+fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
+    let (site, _) = joined();
+    site.start(1);
+    let pending = site.path("m1/joining-storage-1.key");
+    for (disk, node) in [("c", "storage-3"), ("d", "storage-4")] {
+        site.run(1, &format!("disks add {disk} --same-disk")).succeeds();
+        site.until_state(node, "alive");
+        // The command leaves this copy if it is killed just after it has written machine.toml.
+        fs::copy(site.path(&format!("m1/{node}.key")), &pending).unwrap();
+        site.run(1, &format!("disks remove {node}")).succeeds();
+    }
+    site.run(1, "leave --yes").succeeds();
+    assert!(!pending.exists(), "the next `join` would send the key of another host");
+}

@@ -260,8 +260,12 @@ impl Balancer {
         if stripe.members.iter().any(|member| self.wave.contains_key(&member.chunk)) {
             return Err(WaitReason::UnderWay);
         }
-        let limit = least_limit(view.nodes);
-        let is_safe = |_: &[Domains], after: &[Domains]| limit.members_on(after.iter().copied()) == after.len();
+        let (least, strictest) = (least_limit(view.nodes), strictest_limit(view.nodes));
+        // Deletion keeps the strictest limit. After a move that is worse by that limit, it would delete the new copy, again and again.
+        let is_safe = |before: &[Domains], after: &[Domains]| {
+            least.members_on(after.iter().copied()) == after.len()
+                && strictest.members_on(after.iter().copied()) >= strictest.members_on(before.iter().copied())
+        };
         let best = self.best_move(&stripe.members, &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }

@@ -7,7 +7,7 @@
 use super::lease::NodeWorkload;
 use super::plan::{answering, has_room, order_copy, replaced, seed, source, verify};
 use super::stand_in::has_plenty_of_room;
-use super::stripe::{StripeFacts, in_service, least_limit, live, strictest_limit};
+use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
 use super::{
     ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason, WaitingChunk,
 };
@@ -118,6 +118,11 @@ impl StripeNeed<'_> {
         };
         let mut able = Vec::from_iter(leases.with_workloads(view.nodes).filter(is_able));
         let taken = Vec::from_iter(chosen.iter().flatten().map(|holder| holder.domains));
+        // While six hosts have room, a drained member waits for a host of its own. A lost member cannot wait.
+        let is_drained = expected[place].is_empty() && member.live(view.nodes) > 0;
+        let needs_own_host = is_drained && needs_six_hosts(view.nodes);
+        let limit = if needs_own_host { limit.one_per_host() } else { limit };
+        let may_stand_in = self.coding.stage == CodingStage::Coded && expected[place].is_empty() && !needs_own_host;
         let fits = |node: NodeId, domains: Domains| {
             chosen.iter().flatten().all(|holder| holder.node != node) && limit.allows(domains, &taken)
         };
@@ -125,7 +130,7 @@ impl StripeNeed<'_> {
         let mut beside = taken.clone();
         if has_fitting {
             able.retain(|(node, facts, _)| fits(*node, facts.domains));
-        } else if self.coding.stage != CodingStage::Coded || !expected[place].is_empty() || able.is_empty() {
+        } else if !may_stand_in || able.is_empty() {
             return Err(WaitReason::NoTarget);
         } else {
             beside = expected.iter().flatten().map(|holder| holder.domains).collect();

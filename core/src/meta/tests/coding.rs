@@ -32,8 +32,11 @@ struct Leader {
     converter: Converter,
     dead: Vec<u64>,
     makes_backups: bool,
+    rebalances: bool,
     /// The nodes on this host compute wrong parity, and always the same.
     lying_host: Option<&'static str>,
+    /// The chunks that nodes have just failed to read, so that the leader avoids these nodes for them.
+    unreadable: Vec<(NodeId, ChunkFacts)>,
 }
 
 impl Leader {
@@ -46,8 +49,9 @@ impl Leader {
         machine
             .commit(finished(blob, 1, (CHUNKS * CHUNK).into(), [(0, 0..16), (1, 16..CHUNKS)].map(of_group).into()))
             .unwrap();
-        let converter = Converter::default();
-        let mut leader = Leader { machine, blob, converter, dead: Vec::new(), makes_backups: true, lying_host: None };
+        let (converter, dead, rebalances, unreadable) = Default::default();
+        let mut leader =
+            Leader { machine, blob, converter, dead, makes_backups: true, rebalances, lying_host: None, unreadable };
         leader.set("erasure_after_ms=0s");
         leader.set("erasure=1");
         leader
@@ -121,6 +125,10 @@ impl Leader {
         let (time, now) = (counters.time, Duration::from_millis(self.machine.now));
         let (settings, may_code) = (cluster(state).unwrap().unwrap().1, may_code(state, time).unwrap());
         let (mut leases, mut balancer) = (OrderLeases::default(), Balancer::default());
+        for &(node, ChunkFacts { chunk, epoch, .. }) in &self.unreadable {
+            let (mark, outcome) = (OrderMark::NONE, OrderOutcome::SourceUnreadable);
+            leases.settle(node, &Receipt { mark, chunk, epoch, copy: None, outcome }, now);
+        }
         let view = ClusterView { nodes: &nodes, listened: true, now, time };
         self.converter.note(CodingProgress {
             time,
@@ -135,6 +143,9 @@ impl Leader {
         let mut orders =
             plan(&Vec::from_iter(groups.iter().map(|it| (it.clone(), Duration::ZERO))), &view, &mut leases).orders;
         orders.extend(self.converter.plan((&groups, None), &view, &mut leases, &mut balancer));
+        if self.rebalances {
+            orders.extend(balancer.plan((&groups, None), &view, &mut leases));
+        }
         for group in &groups {
             self.converter.review(group, &nodes);
             balancer.choose_surplus(group, &view);
@@ -320,6 +331,48 @@ fn a_drain_moves_each_member_once() {
     leader.run();
     leader.dead = vec![1];
     assert_eq!((leader.margin(), counters(&leader.machine.state).unwrap().copies_made), (WHOLE, made + 5));
+}
+
+/// Returns stripes on six hosts. A seventh host has room, but the leader avoids it for now.
+fn with_avoided_host() -> Leader {
+    let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
+    join_at(&mut leader.machine, 8, Location { host: "g".to_owned(), ..Location::default() });
+    leader.unreadable = leader.chunks().into_iter().map(|chunk| (NodeId(8), chunk)).collect();
+    leader
+}
+
+#[test]
+fn a_drained_member_waits_for_a_host_of_its_own() {
+    let mut leader = with_avoided_host();
+    leader.machine.once(SetNodeMode { node: NodeId(7), mode: NodeMode::Draining }).unwrap();
+    leader.run();
+    assert_eq!(leader.margin(), Some(Margin { disks: 2, hosts: 2 }));
+    leader.unreadable.clear();
+    leader.run();
+    leader.dead = vec![7];
+    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+}
+
+#[test]
+fn a_lost_member_is_rebuilt_beside_another_and_gets_its_own_host_later() {
+    let mut leader = Leader { dead: vec![7], ..with_avoided_host() };
+    (0..3).for_each(|_| leader.round());
+    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    (leader.rebalances, leader.unreadable) = (true, Vec::new());
+    leader.run();
+    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+}
+
+#[test]
+fn the_only_host_of_a_new_zone_gets_one_member_of_each_stripe() {
+    let mut leader = Leader { rebalances: true, ..Leader::coded(&["a", "b", "c", "d", "e", "f"]) };
+    let made = counters(&leader.machine.state).unwrap().copies_made;
+    let location = Location { zone: "new".to_owned(), host: "g".to_owned(), ..Location::default() };
+    for node in [7, 8] {
+        join_at(&mut leader.machine, node, location.clone());
+    }
+    leader.run();
+    assert_eq!((leader.copies(), counters(&leader.machine.state).unwrap().copies_made), (30, made + 5));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::Joined;
+use dfs_core::wire::metadata::{JoinRefusal, Joined};
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
@@ -100,6 +100,12 @@ impl HostOptions {
         Err(Failure::new(FailureKind::Usage, format_args!("this machine has joined with another {option}"))
             .hint("leave the option out; machine.toml has the present value"))
     }
+}
+
+/// Returns true if the cluster refuses a key that an interrupted command has left: its host or node was removed or revoked since, or the
+/// machine has left and now joins as another host.
+fn is_obsolete_key(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Revoked | Refusal::NodeRemoved | Refusal::Join(JoinRefusal::KeyInUse))
 }
 
 /// A node that has no number yet.
@@ -271,8 +277,7 @@ impl<'d> Enrolment<'d> {
                 keys.push((node.role, self.key(world, name, &mut drawn)?));
             }
             match client.joining().join(host_key, &self.file.name, &keys).await {
-                // An interrupted command has left keys, whose host or node was removed or revoked since.
-                Err(ClientError::Refused(Refusal::Revoked | Refusal::NodeRemoved)) if may_start_again => {
+                Err(ClientError::Refused(refusal)) if may_start_again && is_obsolete_key(&refusal) => {
                     may_start_again = false;
                     if is_new_machine {
                         self.directory.remove_identity(HOST)?;

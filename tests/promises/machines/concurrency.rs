@@ -168,3 +168,19 @@ fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
     site.run(1, "leave --yes").succeeds();
     assert!(!pending.exists(), "the next `join` would send the key of another host");
 }
+
+#[test]
+fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
+    let (site, invitation) = joined();
+    let (pending, key) = (site.path("m1/joining-storage-1.key"), fs::read(site.path("m1/storage-2.key")).unwrap());
+    fs::copy(site.path("m1/storage-2.pem"), site.path("earlier.pem")).unwrap();
+    site.run(1, "leave --force --yes").succeeds();
+    // The `leave` of 0.1.0 keeps this copy.
+    fs::write(&pending, &key).unwrap();
+    site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1))).succeeds();
+    site.admin("certs revoke earlier.pem").succeeds();
+    fs::write(&pending, &key).unwrap();
+    site.run(1, "disks add d --same-disk").succeeds();
+    site.start(1);
+    site.until_state("storage-4", "alive");
+}

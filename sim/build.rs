@@ -1,12 +1,7 @@
-//! Sets `DFS_SIM_BUILD` for the executable: its version, and the commit if the sources are in a git work tree.
-//!
 //! Sets `cfg(simulator)` where the simulator can replace system calls. Elsewhere the crate is empty.
 
-#[path = "../cli/build/commit.rs"]
-mod commit;
-
 fn main() {
-    commit::export("DFS_SIM_BUILD");
+    println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(simulator)");
     let is = |name, value| std::env::var(name).is_ok_and(|found| found == value);
     let is_known = is("CARGO_CFG_TARGET_OS", "linux") && is("CARGO_CFG_TARGET_ARCH", "x86_64");

@@ -34,6 +34,13 @@ pub fn main() -> ExitCode {
     std::panic::catch_unwind(run).unwrap_or(exit::code(FailureKind::Other)).into()
 }
 
+/// Like [`main`], with a version that names the git commit.
+#[must_use]
+pub fn main_with_version(version: &'static str) -> ExitCode {
+    command::build::STAMP.get_or_init(|| version);
+    main()
+}
+
 /// Like [`main`], as the imagined next release that tests upgrade to. See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
 #[must_use]
 pub fn main_of_next_release() -> ExitCode {

@@ -4,5 +4,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    dfs_cli::main()
+    dfs_cli::main_with_version(dfs_stamp::version!())
 }

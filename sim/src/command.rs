@@ -10,7 +10,7 @@ mod run;
 mod stories;
 mod sweep;
 
-use crate::build::BUILD;
+use crate::build;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -35,7 +35,7 @@ const USAGE: u8 = 2;
 
 /// Run simulated clusters on virtual time, from a seed.
 #[derive(Debug, Parser)]
-#[command(name = "dfs-sim", version = BUILD, arg_required_else_help = true, max_term_width = 100,
+#[command(name = "dfs-sim", version = build::version(), arg_required_else_help = true, max_term_width = 100,
     after_help = AFTER_HELP)]
 struct CommandLine {
     #[command(subcommand)]
@@ -74,8 +74,10 @@ impl CommandLine {
 }
 
 /// Runs a command line. The first argument is the program's name. `seed_thread` makes the calling thread get its random
-/// bytes from a seed instead of the operating system.
-pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64)) -> ExitCode {
+/// bytes from a seed instead of the operating system. `version` identifies the build in reports.
+pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64), version: &'static str) -> ExitCode {
+    build::STAMP.get_or_init(|| version);
+
     match CommandLine::read(arguments) {
         Ok(CommandLine { command: Command::Run(arguments) }) => arguments.run(seed_thread),
         Ok(CommandLine { command: Command::Replay(arguments) }) => arguments.run(seed_thread),

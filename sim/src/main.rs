@@ -10,7 +10,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(simulator)]
 fn main() -> ExitCode {
-    dfs_sim::command::run(std::env::args_os(), interposition::seed_thread)
+    dfs_sim::command::run(std::env::args_os(), interposition::seed_thread, dfs_stamp::version!())
 }
 
 #[cfg(not(simulator))]

@@ -4,7 +4,7 @@ mod page;
 
 pub(crate) use page::{GroupedNumber, ReadableMillis};
 
-use crate::build::BUILD;
+use crate::build;
 use crate::runner::{RunError, RunReport};
 use crate::verdict::{Counts, Failure, Verdict};
 use dfs_core::time::whole_milliseconds;
@@ -108,7 +108,7 @@ impl RunSpec {
 impl RunSummary {
     /// Creates a summary without results.
     pub(crate) fn empty(spec: RunSpec) -> RunSummary {
-        RunSummary { spec, build: BUILD.to_owned(), ..RunSummary::default() }
+        RunSummary { spec, build: build::version().to_owned(), ..RunSummary::default() }
     }
 
     pub fn new(spec: RunSpec, report: &RunReport<Verdict>) -> RunSummary {
@@ -120,9 +120,9 @@ impl RunSummary {
         let owned = |counts: &BTreeMap<&'static str, u64>| {
             counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
         };
-        let failure = failure(report).map(|failure| FailureSummary::new(&failure, &spec, BUILD));
+        let failure = failure(report).map(|failure| FailureSummary::new(&failure, &spec, build::version()));
         RunSummary {
-            build: BUILD.to_owned(),
+            build: build::version().to_owned(),
             held: failure.is_none(),
             ended_early: matches!(report.outcome, Err(RunError::Ended(_))),
             virtual_ms: whole_milliseconds(report.virtual_time),

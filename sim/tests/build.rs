@@ -1,6 +1,6 @@
 //! The build finds the commit in every layout of a git directory.
 
-#[path = "../../cli/build/commit.rs"]
+#[path = "../../stamp/src/commit.rs"]
 mod build;
 
 use std::fs;

@@ -33,6 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-transfer",
             "dfs-machine",
             "dfs-lab",
+            "dfs-stamp",
         ],
     ),
     (
@@ -47,8 +48,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-mount",
             "dfs-gateway",
             "dfs-nodes",
+            "dfs-stamp",
         ],
     ),
+    ("dfs-stamp", &[]),
     ("dfs-fuzz", &[]),
     ("dfs-formats", &[]),
     (

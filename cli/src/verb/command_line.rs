@@ -9,7 +9,7 @@ use std::ffi::OsString;
 /// A fault-tolerant distributed file system.
 #[derive(Debug, Parser)]
 #[command(name = "dfs-cli", arg_required_else_help = true, max_term_width = 100, after_help = after_help())]
-#[command(version = crate::command::build::VERSION)]
+#[command(version = crate::command::build::version())]
 pub struct CommandLine {
     #[command(subcommand)]
     pub verb: Verb,

@@ -2,7 +2,7 @@
 
 use super::prepared_run::{PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure};
 use super::{duration, print_error};
-use crate::build::BUILD;
+use crate::build;
 use crate::scenario::Scenario;
 use crate::trace::{LineFilter, TraceReader};
 use clap::Args;
@@ -61,9 +61,10 @@ impl ReplayArgs {
     }
 
     pub(super) fn run(self, seed_thread: fn(u64)) -> ExitCode {
-        if let Some(build) = self.build.filter(|build| build != BUILD) {
+        if let Some(build) = self.build.filter(|build| build != build::version()) {
             print_error(format_args!(
-                "warning: the seed failed on build {build}, and this is {BUILD}; it may behave differently\n"
+                "warning: the seed failed on build {build}, and this is {}; it may behave differently\n",
+                build::version()
             ));
         }
         let in_file = self.trace.is_some();

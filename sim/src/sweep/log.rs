@@ -2,7 +2,7 @@
 //!
 //! An interrupted sweep resumes from its log. Results of other builds and incomplete lines are ignored.
 
-use crate::build::BUILD;
+use crate::build;
 use crate::report::{RunSpec, RunSummary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ impl SweepLog {
         }
         let mut log = SweepLog { file: Some(file), ..SweepLog::default() };
         let entries = text.lines().filter_map(|line| serde_json::from_str::<SweepEntry>(line).ok());
-        for entry in entries.filter(|entry| entry.summary.build == BUILD) {
+        for entry in entries.filter(|entry| entry.summary.build == build::version()) {
             if log.known.insert(key(&entry.summary.spec)) {
                 log.entries.push(entry);
             }

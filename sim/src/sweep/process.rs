@@ -68,7 +68,7 @@ impl ProcessLauncher {
         let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
         let failure = Failure::crash("run-ends-with-a-result", format_args!("{}; {last}", output.status));
         let spec = self.spec(seed);
-        let failure = FailureSummary::new(&failure, &spec, crate::build::BUILD);
+        let failure = FailureSummary::new(&failure, &spec, crate::build::version());
         RunSummary { failure: Some(failure), ..RunSummary::empty(spec) }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the git commit of the sources, for the build scripts of the executables.
+//! Finds the git commit of the sources.
 //!
 //! The commit is read from git's files, so a build does not need git.
 
@@ -8,27 +8,12 @@ use std::path::{Path, PathBuf};
 /// Number of hexadecimal digits of the git commit id that become part of the version.
 const COMMIT_DIGITS: usize = 10;
 
-/// Sets an environment variable of the crate to its version and commit, such as `0.1.0+8d6aba2c31`. Without a git work
-/// tree, sets it to the version.
-#[allow(dead_code, reason = "its test asks for the commit alone")]
-pub fn export(variable: &str) {
-    let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells")).join("..");
-    let version = std::env::var("CARGO_PKG_VERSION").expect("cargo tells");
-    println!("cargo::rerun-if-changed=build.rs");
-    let found = commit(&root);
-    for file in &found.read {
-        println!("cargo::rerun-if-changed={}", file.display());
-    }
-    let build = found.commit.map_or_else(|| version.clone(), |commit| format!("{version}+{commit}"));
-    println!("cargo::rustc-env={variable}={build}");
-}
-
 /// The git commit that is checked out, and the files from which it was read.
 #[derive(Default)]
 pub struct Found {
     /// The first [`COMMIT_DIGITS`] digits of the commit id. `None` if the sources are not in a git work tree.
     pub commit: Option<String>,
-    /// Files of git that were read. Cargo runs this script again when one of them changes.
+    /// Files of git that were read. A new commit changes at least one of them.
     pub read: Vec<PathBuf>,
 }
 

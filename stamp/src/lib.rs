@@ -1,0 +1,25 @@
+//! Stamps a program with its version and git commit.
+//!
+//! This is a macro, so that a new commit recompiles only the `main` that calls it. A build script would recompile the whole package.
+
+mod commit;
+
+use proc_macro::TokenStream;
+use std::path::Path;
+
+/// Expands to the version and the git commit, such as `"0.1.0+8d6aba2c31"`. Without a git work tree, expands to the version.
+#[proc_macro]
+pub fn version(_input: TokenStream) -> TokenStream {
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets the directory");
+    let mut version = std::env::var("CARGO_PKG_VERSION").expect("Cargo sets the version");
+
+    let head = commit::commit(&Path::new(&package).join(".."));
+    if let Some(commit) = head.commit {
+        version = format!("{version}+{commit}");
+    }
+
+    // Cargo recompiles the caller when an included file changes. Unused constants do not reach the program.
+    let includes: String = head.read.iter().map(|file| format!("const _: &[u8] = include_bytes!({file:?});")).collect();
+
+    format!("{{ {includes} {version:?} }}").parse().expect("the expansion is valid Rust")
+}

@@ -33,6 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-transfer",
             "dfs-machine",
             "dfs-lab",
+            "dfs-features",
             "dfs-stamp",
         ],
     ),
@@ -48,9 +49,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-mount",
             "dfs-gateway",
             "dfs-nodes",
+            "dfs-features",
             "dfs-stamp",
         ],
     ),
+    ("dfs-features", &[]),
     ("dfs-stamp", &[]),
     ("dfs-fuzz", &[]),
     ("dfs-formats", &[]),
@@ -88,15 +91,21 @@ const OWNERS: &[(&str, &[&str])] = &[
 /// Libraries that `dfs-core` must not use, because it must not do I/O or use random numbers.
 const FORBIDDEN_IN_CORE: &[&str] = &["tokio", "quinn", "futures-util", "getrandom", "rand", "rustix"];
 
-fn metadata() -> Value {
+/// Runs Cargo on this workspace, and returns its output.
+fn cargo(arguments: &str) -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--no-deps", "--locked", "--offline"])
+        .args(arguments.split(' '))
+        .args(["--locked", "--offline"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("cargo metadata is JSON")
+    String::from_utf8(output.stdout).expect("cargo prints text")
+}
+
+fn metadata() -> Value {
+    serde_json::from_str(&cargo("metadata --format-version 1 --no-deps")).expect("cargo metadata is JSON")
 }
 
 /// Returns the dependencies of each crate in this project, except those that only its tests use.
@@ -128,12 +137,36 @@ fn crates_use_only_the_crates_they_may() {
         }
     }
     for (library, owners) in OWNERS {
+        let crates_with_code = dependencies.iter().filter(|(name, _)| *name != "dfs-features");
         let users: Vec<&String> =
-            dependencies.iter().filter(|(_, uses)| uses.contains(*library)).map(|(name, _)| name).collect();
+            crates_with_code.filter(|(_, uses)| uses.contains(*library)).map(|(name, _)| name).collect();
         assert_eq!(users, *owners, "only {owners:?} may use {library}");
     }
     for library in FORBIDDEN_IN_CORE {
         assert!(!dependencies["dfs-core"].contains(*library), "dfs-core must not use {library}");
+    }
+}
+
+/// Returns one line for each library that these arguments of `cargo tree` select, with its features.
+fn libraries(selection: &str) -> BTreeSet<String> {
+    let tree = cargo(&format!("tree --color never --prefix none --format {{p}}:{{f}} {selection}"));
+    tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn all_commands_share_one_build() {
+    let workspace = libraries("--workspace");
+
+    let mut selections = Vec::from(["dfs-cli", "dfs-sim"].map(|program| format!("-p {program} --edges no-dev")));
+    for package in metadata()["packages"].as_array().expect("packages") {
+        if package["targets"].as_array().expect("targets").iter().any(|target| target["test"] == true) {
+            selections.push(format!("-p {}", package["name"].as_str().expect("a name")));
+        }
+    }
+
+    for selection in selections {
+        let rebuilds = &libraries(&selection) - &workspace;
+        assert!(rebuilds.is_empty(), "`{selection}` lacks features; see features/src/lib.rs: {rebuilds:#?}");
     }
 }
 

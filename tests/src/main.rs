@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    dfs_cli::main()
+    // Use a fixed commit, so that a new one does not rebuild the tests.
+    dfs_cli::main_with_version(concat!(env!("CARGO_PKG_VERSION"), "+0123456789"))
 }

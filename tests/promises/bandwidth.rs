@@ -1,6 +1,6 @@
 //! Tests `--bwlimit`. A busy machine only makes transfers slower, so the tests check how long they take at least.
 
-use crate::cluster::{Cluster, CommandResult, bytes};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::time::Duration;
 use tokio::time::Instant;
 

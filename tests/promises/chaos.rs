@@ -1,7 +1,7 @@
 //! Tests `chaos`, which injects faults.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, wait_until};
-use crate::repair::{copies, health};
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, wait_until};
+use dfs_tests::health::{copies, health};
 use rustix::process::Signal;
 use std::process::Child;
 

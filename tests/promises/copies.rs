@@ -1,6 +1,6 @@
 //! Tests appends, copies and the trash.
 
-use crate::cluster::{Cluster, CommandResult, bytes};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
 
 /// Tests promise A84 (`docs/PROMISES.md`). Several programs append to the same file at the same time.
@@ -54,7 +54,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
         let nodes = cluster.json(&["nodes"]);
         nodes["storage"].as_array().unwrap().iter().map(|node| node["chunks"].as_u64().expect("chunks")).collect()
     };
-    crate::cluster::wait_until("all copies are there", || used() == [4, 4, 4]);
+    dfs_tests::cluster::wait_until("all copies are there", || used() == [4, 4, 4]);
     cluster.run(&["copy", "--from", "d", "--to", "copy"]).succeeds();
     cluster.run(&["copy", "--from", "d/a", "--to", "copy/a"]).fails(4, "copy/a already exists");
     cluster.run(&["copy", "--from", "d/e/b", "--to", "copy/a", "--overwrite"]).succeeds();

@@ -2,97 +2,12 @@
 
 mod browser;
 
-use crate::cluster::{Cluster, TIMEOUT, bytes, wait_until};
-use crate::repair::start_cluster;
 use browser::Browser;
-use std::io::{BufRead, BufReader, Read, Write};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::dashboard::Dashboard;
+use dfs_tests::health::start_cluster;
+use std::io::{BufRead, Read};
 use std::net::TcpStream;
-use std::process::{Child, ChildStdout};
-
-/// A running `dfs-cli dashboard`.
-pub struct Dashboard {
-    process: Child,
-    links: BufReader<ChildStdout>,
-    /// The last link that it has printed.
-    link: String,
-}
-
-/// The secrets that a browser gets for its token.
-pub struct Session {
-    home: String,
-    cookie: String,
-}
-
-impl Dashboard {
-    pub fn start(cluster: &Cluster) -> Dashboard {
-        let mut process = cluster.command(&["dashboard", "--port", "0"]).spawn().unwrap();
-        let links = BufReader::new(process.stdout.take().unwrap());
-        let mut dashboard = Dashboard { process, links, link: String::new() };
-        dashboard.read_link();
-        dashboard
-    }
-
-    fn read_link(&mut self) {
-        self.link = (&mut self.links).lines().next().expect("a link").unwrap();
-    }
-
-    /// Returns the address and the path of the link.
-    fn link_parts(&self) -> (&str, &str) {
-        let rest = self.link.strip_prefix("http://").unwrap();
-        rest.split_at(rest.find('/').unwrap())
-    }
-
-    /// Sends a request, and returns the whole response.
-    fn request(&self, method: &str, path: &str, headers: &str) -> String {
-        let mut connection = TcpStream::connect(self.link_parts().0).unwrap();
-        connection.set_read_timeout(Some(2 * TIMEOUT)).unwrap();
-        let request = format!("{method} {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
-        connection.write_all(request.as_bytes()).unwrap();
-        let mut response = String::new();
-        connection.read_to_string(&mut response).unwrap();
-        response
-    }
-
-    /// Uses the link, and reads the next one.
-    pub fn enter(&mut self) -> Session {
-        let response = self.request("GET", self.link_parts().1, "Host: localhost");
-        let line = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
-        let [cookie, path, "HttpOnly", "SameSite=Strict"] = line.split("; ").collect::<Vec<_>>()[..] else {
-            panic!("{line}");
-        };
-        self.read_link();
-        Session { home: path.strip_prefix("Path=").unwrap().to_owned(), cookie: cookie.to_owned() }
-    }
-
-    pub fn get(&self, Session { home, cookie }: &Session, page: &str) -> String {
-        self.request("GET", &format!("{home}{page}"), &format!("Host: localhost\r\nCookie: other=1; {cookie}"))
-    }
-
-    /// Waits until the text of a page has all these parts. Returns the page.
-    #[track_caller]
-    fn wait_for(&self, session: &Session, page: &str, parts: &[&str]) -> String {
-        let mut html = String::new();
-        wait_until(&format!("the page {page:?} has {parts:?}"), || {
-            html = self.get(session, page);
-            let text = text_of(&html);
-            parts.iter().all(|part| text.contains(part))
-        });
-        html
-    }
-}
-
-impl Drop for Dashboard {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Replaces the tags of a page by single spaces.
-fn text_of(html: &str) -> String {
-    let texts = html.split('<').filter_map(|part| Some(part.split_once('>')?.1));
-    texts.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
-}
 
 fn status(response: &str) -> &str {
     response.split(' ').nth(1).unwrap_or_default()
@@ -198,7 +113,7 @@ fn the_pages_follow_a_cluster_into_trouble() {
 #[test]
 fn an_open_page_shows_the_death_and_the_return_of_a_node() {
     let Some(mut browser) = Browser::start() else {
-        crate::cluster::skip_for_program("it needs `chromium` on PATH");
+        dfs_tests::cluster::skip_for_program("it needs `chromium` on PATH");
         return;
     };
     let cluster = start_cluster(1, 3);

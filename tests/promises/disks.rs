@@ -1,6 +1,6 @@
 //! Tests that only one process can use a data directory, and that acknowledged data is kept.
 
-use crate::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 
 /// Tests promise A57 (`docs/PROMISES.md`).
 #[test]

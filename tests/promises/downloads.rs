@@ -1,40 +1,16 @@
 //! Tests resumed downloads, `--verify-only`, and downloads of directories.
 
-use crate::cluster::{Cluster, CommandResult, bytes, signal, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal, wait_until};
+use dfs_tests::download::{partial_files, pause_download_at};
 use rustix::process::Signal;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
-
-/// Returns the temporary files that downloads have created in a directory.
-fn partial_files(directory: &Path) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.extension().is_some_and(|extension| extension == "part")).collect()
-}
-
-/// Starts a download and pauses its process when the temporary file has at least `least` bytes.
-fn pause_download_at(cluster: &Cluster, name: &str, out: &Path, least: u64, flags: &[&str]) -> Child {
-    let arguments = ["download", "-n", name, "-o", out.to_str().unwrap()];
-    let mut command = cluster.command(&[&arguments, flags].concat());
-    let child = command.spawn().unwrap();
-    let directory = out.parent().unwrap();
-    wait_until("the download is in progress", || {
-        // The process is paused while the test checks the file, so that the download cannot finish in the meantime.
-        signal(&child, Signal::STOP);
-        let enough =
-            partial_files(directory).first().is_some_and(|part| part.metadata().is_ok_and(|part| part.len() >= least));
-        if !enough {
-            signal(&child, Signal::CONT);
-        }
-        enough
-    });
-    child
-}
 
 fn interrupt(child: Child) -> CommandResult {
     signal(&child, Signal::INT);
@@ -111,7 +87,7 @@ fn a_file_can_be_verified_without_writing_it() {
     let result = verify(&["--json", "--quiet"]).succeeds();
     let line: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
     assert_eq!((&line["outcome"], &line["bytes"]), (&"verified".into(), &300_000.into()), "{line}");
-    assert_eq!(crate::failures::flip_bits(&cluster, "storage-1", &content[150_000..150_032]), 1);
+    assert_eq!(dfs_tests::fault::flip_bits(&cluster, "storage-1", &content[150_000..150_032]), 1);
     verify(&[]).fails(7, "1:0");
     let result = verify(&["--json"]).fails(7, "1:0");
     let line: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
@@ -154,7 +130,7 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
     std::fs::create_dir_all(&into).unwrap();
     std::fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, into.join("out")).unwrap();
-    assert_eq!(crate::failures::flip_bits(&cluster, "storage-1", &content(1)[50_000..50_032]), 1);
+    assert_eq!(dfs_tests::fault::flip_bits(&cluster, "storage-1", &content(1)[50_000..50_032]), 1);
     let result = get(&["--quiet", "--timeout", "3s"]);
     assert_eq!(result.code, 1, "{}", result.stderr);
     assert!(

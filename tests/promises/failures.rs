@@ -1,9 +1,5 @@
 //! Tests what happens when data is damaged or nodes fail.
 
-use crate::chunk_writer::ChunkWriter;
-use crate::cluster::{Cluster, bytes, wait_until};
-use crate::peer::{TestPeer, deadline, destination};
-use crate::slow::PausedNode;
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
@@ -14,38 +10,13 @@ use dfs_core::token::Token;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, WriteAnswer, WriteChunk, WriteReplica};
 use dfs_core::wire::metadata::GroupPlacement;
+use dfs_tests::chunk_writer::ChunkWriter;
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::fault::{PausedNode, flip_bits, segments};
+use dfs_tests::peer::{TestPeer, deadline, destination};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::ConnectionClass;
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::PathBuf;
-
-/// Returns the files in which a storage node stores its chunks.
-fn segments(cluster: &Cluster, node: &str) -> Vec<PathBuf> {
-    let directory = cluster.data(node).join("segments");
-    let mut files: Vec<PathBuf> = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.sort();
-    files
-}
-
-/// Damages the chunks of a storage node: flips a bit wherever `pattern` occurs. Returns the number of occurrences.
-pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
-    let mut flipped = 0;
-    for path in segments(cluster, node) {
-        let mut content = std::fs::read(&path).unwrap();
-        // Most of a segment is still unused, and searching that would take seconds.
-        while let Some(used) = content.strip_suffix(&[0; 4096]) {
-            content.truncate(used.len());
-        }
-        let file = std::fs::File::options().write(true).open(&path).unwrap();
-        for place in
-            content.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern).map(|(place, _)| place)
-        {
-            file.write_all_at(&[content[place] ^ 1], place as u64).unwrap();
-            flipped += 1;
-        }
-    }
-    flipped
-}
+use std::os::unix::fs::MetadataExt;
 
 /// Tests promises A26 and A28 (`docs/PROMISES.md`). Two of the three replicas are damaged, and the client reads the
 /// third.

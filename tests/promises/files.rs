@@ -1,6 +1,6 @@
 //! Tests how files are stored, listed, read and deleted.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, bytes, executable, finish, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, executable, finish, wait_until};
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Stdio;

@@ -1,6 +1,6 @@
 //! Tests the short forms of commands, names of clusters, completion, and output on terminals and closed streams.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, this_build, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, this_build, wait_until};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::Arc;

@@ -1,26 +1,10 @@
 //! Tests which health the metadata nodes report for storage nodes while nodes fail.
 
-use crate::cluster::{Cluster, bytes, wait_until};
-use crate::metrics::{metrics, value};
-use crate::repair::{copies, health};
-use crate::slow::PausedNode;
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::fault::PausedNode;
+use dfs_tests::health::{DEAD_AFTER, copies, fast_cluster, health, shorten_windows};
+use dfs_tests::metrics::{metrics, value};
 use std::time::{Duration, Instant};
-
-/// In these clusters, a storage node counts as dead after this time without a heartbeat.
-const DEAD_AFTER: Duration = Duration::from_secs(4);
-
-/// Starts a cluster that detects failed storage nodes within seconds.
-pub fn fast_cluster(metadata: u16, storage: u16) -> Cluster {
-    let cluster = Cluster::start(metadata, storage);
-    shorten_windows(&cluster);
-    cluster
-}
-
-fn shorten_windows(cluster: &Cluster) {
-    let dead_after = format!("dead_after_ms={}ms", DEAD_AFTER.as_millis());
-    cluster.run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=2s", &dead_after]).succeeds();
-    cluster.launcher(&["restart", &cluster.leader()]).succeeds();
-}
 
 /// Returns the health changes of a storage node, oldest first, with their times in milliseconds.
 fn changes(cluster: &Cluster, node: u64) -> Vec<(u64, String)> {

@@ -1,13 +1,13 @@
 //! Tests the heartbeats of many storage nodes, and measures what they and a dashboard cost the metadata leader.
 
-use crate::cluster::Cluster;
-use crate::dashboard::Dashboard;
-use crate::metrics::{metrics, value};
-use crate::peer::{TestPeer, destination};
 use dfs_core::id::{BootId, Role, StoreId};
 use dfs_core::location::Location;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::StorageLoad;
+use dfs_tests::cluster::Cluster;
+use dfs_tests::dashboard::Dashboard;
+use dfs_tests::metrics::{metrics, value};
+use dfs_tests::peer::{TestPeer, destination};
 use dfs_transport::peers::Destination;
 use dfs_transport::world::World;
 use futures_util::future::join_all;

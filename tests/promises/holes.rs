@@ -1,6 +1,6 @@
 //! Tests that uploads and downloads keep the holes of sparse files.
 
-use crate::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes};
 use rustix::fs::{SeekFrom, seek};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -62,9 +62,9 @@ fn a_download_resumes_after_a_hole() {
     sparse(&source, &[(MIB, MIB / 2), (8 * MIB, 2 * MIB)]);
     cluster.run(&["upload", "-f", source.to_str().unwrap(), "-n", "resumed-hole", "--chunk-size=1MiB"]).succeeds();
     // The limit on the size of files ends the first download in the second chunk.
-    let mut limited = crate::cluster::build("bash");
+    let mut limited = dfs_tests::cluster::build("bash");
     let script = r#"trap '' XFSZ; ulimit -f 9000; exec "$0" download -n resumed-hole -o "$1""#;
-    limited.args(["-c", script, crate::cluster::this_build()]).arg(&copy).env("DFS_CLUSTER", cluster.path());
+    limited.args(["-c", script, dfs_tests::cluster::this_build()]).arg(&copy).env("DFS_CLUSTER", cluster.path());
     assert!(!limited.output().unwrap().status.success());
     let resumed = cluster.json(&["download", "-n", "resumed-hole", "-o", copy.to_str().unwrap()]);
     assert_eq!(resumed["resumed_bytes"], 8 * MIB + MIB / 2);

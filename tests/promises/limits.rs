@@ -1,13 +1,13 @@
 //! Tests that one client can use only a limited part of a node's resources.
 
-use crate::chunk_writer::ChunkWriter;
-use crate::cluster::{Cluster, bytes, wait_until};
-use crate::metrics::{metrics, value};
-use crate::peer::{TestPeer, destination};
 use dfs_core::id::Role;
 use dfs_core::name::FileName;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{ListFiles, WhoLeads};
+use dfs_tests::chunk_writer::ChunkWriter;
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::metrics::{metrics, value};
+use dfs_tests::peer::{TestPeer, destination};
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::sync::Arc;

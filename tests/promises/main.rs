@@ -4,8 +4,6 @@
 
 mod bandwidth;
 mod chaos;
-mod chunk_writer;
-mod cluster;
 mod copies;
 mod dashboard;
 mod dependencies;
@@ -27,7 +25,6 @@ mod mirror;
 mod mount;
 mod names;
 mod operation;
-mod peer;
 mod permissions;
 mod placement;
 mod quotas;

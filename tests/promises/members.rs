@@ -1,6 +1,6 @@
 //! Tests how metadata nodes are replaced.
 
-use crate::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes};
 
 /// Tests promise A67 (`docs/PROMISES.md`).
 #[test]

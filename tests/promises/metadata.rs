@@ -1,10 +1,10 @@
 //! Tests metadata nodes: finding the leader, failover, restarts and snapshots.
 
-use crate::cluster::{Cluster, bytes, finish, wait_until};
-use crate::health::fast_cluster;
-use crate::metrics::{metrics, value};
 use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::raft::inspect;
+use dfs_tests::cluster::{Cluster, bytes, finish, wait_until};
+use dfs_tests::health::fast_cluster;
+use dfs_tests::metrics::{metrics, value};
 use std::io::Write;
 use std::process::Child;
 use std::sync::atomic::{AtomicBool, Ordering};

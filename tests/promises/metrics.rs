@@ -1,37 +1,8 @@
 //! Tests the metrics that nodes report to Prometheus.
 
-use crate::cluster::{Cluster, CommandResult, executable, wait_until};
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
+use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
+use dfs_tests::metrics::{http_request, metrics, value};
 use tokio::time::Instant;
-
-/// Sends an HTTP request to `address` and returns the whole response.
-fn http_request(address: &str, request: &str) -> String {
-    let mut connection = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
-    connection.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
-    connection.write_all(request.as_bytes()).expect("a request");
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).expect("an answer");
-    answer
-}
-
-/// Returns the metrics page of the node whose metrics address is `address`.
-pub fn metrics(address: &str) -> String {
-    http_request(address, "GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n")
-}
-
-/// Returns the value of a metric, or `None` if the page does not contain the metric.
-pub fn sample(page: &str, sample: &str) -> Option<f64> {
-    let line = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
-    line.map(|line| line.parse().expect("a number"))
-}
-
-/// Returns the value of a metric. Panics if the page does not contain the metric.
-#[track_caller]
-pub fn value(page: &str, name: &str) -> f64 {
-    sample(page, name).unwrap_or_else(|| panic!("no {name} in:\n{page}"))
-}
 
 #[test]
 fn every_node_serves_metrics_and_refuses_invalid_requests() {

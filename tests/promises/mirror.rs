@@ -3,8 +3,6 @@
 
 mod commands;
 
-use crate::cluster::{Cluster, bytes};
-use crate::peer::{TestPeer, destination};
 use dfs_client::{
     Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError, Mirrors, Replace,
     RoundLimits, RoundProgress, TargetOptions, UploadRequest,
@@ -16,6 +14,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
+use dfs_tests::cluster::{Cluster, bytes, two_clusters};
+use dfs_tests::peer::{TestPeer, destination};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,14 +35,6 @@ struct Site {
     admin: Client,
     /// The user of its present role. It has only the rights that a mirror needs here.
     user: Client,
-}
-
-/// Starts two clusters.
-fn two_clusters() -> [Cluster; 2] {
-    // Start one pair at a time. Otherwise several tests could each hold one cluster, and deadlock on the permit for the second.
-    static STARTING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _starting = STARTING.lock();
-    [(); 2].map(|()| Cluster::start(1, 1))
 }
 
 impl Site {

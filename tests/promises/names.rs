@@ -1,6 +1,6 @@
 //! Tests moving files and directories, listing single directory levels, and deleting by prefix.
 
-use crate::cluster::{Cluster, CommandResult, bytes, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, wait_until};
 use std::io::Write;
 use std::process::Stdio;
 

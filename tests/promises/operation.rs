@@ -1,6 +1,6 @@
 //! Tests how clusters are started, configured and stopped.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, suspend, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, suspend, wait_until};
 use rustix::process::{Signal, kill_process};
 use std::net::UdpSocket;
 use std::path::Path;

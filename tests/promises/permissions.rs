@@ -1,9 +1,5 @@
 //! Tests that each role can only send its own requests, and that a node cannot pretend to be another one.
 
-use crate::cluster::{Cluster, wait_until};
-use crate::health::fast_cluster;
-use crate::peer::{TestPeer, destination};
-use crate::repair::health;
 use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::ReadChunk;
@@ -18,6 +14,9 @@ use dfs_core::wire::metadata::{
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::health::{fast_cluster, health};
+use dfs_tests::peer::{TestPeer, destination};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::Destination;
 use serde::{Deserialize, Serialize};

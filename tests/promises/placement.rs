@@ -1,18 +1,12 @@
 //! Tests failure domains, numbers of copies, and the commands that explain them.
 
-use crate::cluster::{Cluster, wait_until};
-use crate::repair::{copies, start_cluster};
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::fault::restart_with;
+use dfs_tests::health::{copies, start_cluster};
 
 #[track_caller]
 fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
     wait_until(text, || cluster.run(arguments).stdout.contains(text));
-}
-
-/// Adds a line to the settings of a node, and restarts it.
-pub fn restart_with(cluster: &Cluster, node: &str, line: &str) {
-    let settings = cluster.settings_file(node);
-    std::fs::write(&settings, format!("{}{line}\n", std::fs::read_to_string(&settings).unwrap())).unwrap();
-    cluster.launcher(&["restart", node]).succeeds();
 }
 
 /// Tests promises A95 and A99 (`docs/PROMISES.md`).

@@ -1,9 +1,9 @@
 //! Promises 130 to 133: `du`, quotas, and unfinished uploads.
 
-use crate::chunk_writer::ChunkWriter;
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until};
-use crate::metrics::{metrics, sample};
 use dfs_core::checksum::ChunkSums;
+use dfs_tests::chunk_writer::ChunkWriter;
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until};
+use dfs_tests::metrics::{metrics, sample};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;

@@ -1,30 +1,7 @@
 //! Tests that the metadata can be recovered after the disks of most metadata nodes were lost.
 
-use crate::cluster::{Cluster, bytes, wait_until};
-use std::path::{Path, PathBuf};
-
-const NODES: [&str; 3] = ["metadata-1", "metadata-2", "metadata-3"];
-
-/// Kills the metadata nodes and moves their data to another directory. Returns that directory.
-fn lose_disks(cluster: &Cluster) -> tempfile::TempDir {
-    let lost = tempfile::tempdir_in(cluster.path()).expect("a directory");
-    for node in NODES {
-        cluster.launcher(&["kill", node]).succeeds();
-        std::fs::rename(cluster.data(node), lost.path().join(node)).expect("its data");
-    }
-    lost
-}
-
-/// Runs `dfs-cli meta recover` for metadata node 1.
-fn recover(cluster: &Cluster, arguments: &[&str]) -> crate::cluster::CommandResult {
-    let config: PathBuf = cluster.data("metadata-1").with_file_name("node.toml");
-    let config = config.to_str().expect("UTF-8");
-    cluster.run(&[&["meta", "recover", "--config", config], arguments].concat())
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("UTF-8")
-}
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
 /// Tests promise A72 (`docs/PROMISES.md`). All metadata disks are lost, and a storage node has a backup. Later, two of
 /// the old disks return.

@@ -1,6 +1,5 @@
 //! Tests that missing copies of chunks are replaced automatically.
 
-use crate::cluster::{Cluster, bytes, wait_until, wait_within};
 use dfs_core::id::NodeId;
 use dfs_core::meta::{self, CopyChange, ReceiptRecord};
 use dfs_core::wire::membership::CopyReason;
@@ -8,37 +7,9 @@ use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::key_value::KeyValueStores;
 use dfs_engine::key_value::fjall::FjallStores;
 use dfs_engine::raft::inspect::{self, StoreView};
+use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
+use dfs_tests::health::{REPAIRED_WITHIN, copies, health, start_cluster};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// How long repair may take: detecting the dead node, waiting for late copies of the upload, copying, and some reserve.
-const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
-
-/// Starts a cluster that declares storage nodes dead after 5 s without a heartbeat.
-pub fn start_cluster(metadata: u16, storage: u16) -> Cluster {
-    let cluster = Cluster::start(metadata, storage);
-    let windows = ["heartbeat_interval_ms=500ms", "suspect_after_ms=2s", "dead_after_ms=5s"];
-    cluster.run(&[&["settings", "set"][..], &windows].concat()).succeeds();
-    cluster
-}
-
-/// Returns two sets of nodes for each chunk of a file: those that have a copy, and those that have verified their copy.
-pub fn copies(cluster: &Cluster, name: &str) -> Vec<(BTreeSet<u64>, BTreeSet<u64>)> {
-    let file = cluster.json(&["stat", "--name", name]);
-    let groups = file["groups"].as_array().expect("groups").iter();
-    let chunks = groups.flat_map(|group| group["chunks"].as_array().expect("chunks").clone());
-    let nodes =
-        |list: &serde_json::Value| list.as_array().expect("nodes").iter().filter_map(|it| it.as_u64()).collect();
-    chunks.map(|chunk| (nodes(&chunk["holders"]), nodes(&chunk["verified"]))).collect()
-}
-
-/// Returns the health of a storage node, such as `alive` or `dead`.
-pub fn health(cluster: &Cluster, node: u64) -> String {
-    let nodes = cluster.json(&["nodes"]);
-    let storage = nodes["storage"].as_array().expect("storage nodes").iter();
-    let found = storage.clone().find(|other| other["id"] == node).expect("the node");
-    found["state"].as_str().expect("its state").to_owned()
-}
 
 /// Returns the total number of chunk copies on all nodes that are alive.
 fn count_copies(cluster: &Cluster) -> u64 {

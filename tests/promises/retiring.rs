@@ -1,7 +1,7 @@
 //! Tests that operators can take storage nodes out of service without losing files.
 
-use crate::cluster::{bytes, wait_until};
-use crate::repair::{copies, health, start_cluster};
+use dfs_tests::cluster::{bytes, wait_until};
+use dfs_tests::health::{copies, health, start_cluster};
 
 /// Tests promises A88, A89 and A90 (`docs/PROMISES.md`).
 #[test]

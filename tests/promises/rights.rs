@@ -2,20 +2,13 @@
 
 mod requests;
 
-use crate::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, add_user, bytes, executable, wait_until};
 use serde_json::Value;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The exit code of a command that lacks a right.
 const DENIED: i32 = 11;
-
-/// Adds a user with a home directory, and returns the path of its client file.
-pub fn add_user(cluster: &Cluster, name: &str) -> PathBuf {
-    let file = cluster.path().join(format!("{name}.toml"));
-    cluster.run(&["users", "add", name, "--output", file.to_str().unwrap()]).succeeds();
-    file
-}
 
 /// Runs a command line as the user of a client file.
 fn run(file: &Path, line: &str) -> CommandResult {

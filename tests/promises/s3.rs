@@ -1,11 +1,10 @@
-//! Tests the S3 gateway on real clusters. The tests write HTTP themselves, so they can also send what no SDK would.
+//! Tests the S3 gateway on real clusters.
 
 mod api;
 mod buckets;
 mod clients;
 mod commands;
 mod copies;
-pub mod gateway;
 mod grants;
 mod guard;
 mod keepers;
@@ -14,113 +13,7 @@ mod lenient;
 mod listing;
 mod multipart;
 mod objects;
-mod request;
-mod response;
 mod server;
-mod signature;
 mod uploads;
 mod users;
 mod versions;
-
-pub use request::Request;
-pub use response::{Connection, Response};
-
-use crate::cluster::Cluster;
-use parking_lot::Mutex;
-use serde_json::Value;
-use signature::Key;
-use std::sync::{Arc, Weak};
-
-/// Sends requests to one gateway, with one key.
-#[derive(Clone)]
-pub struct S3 {
-    pub cluster: Arc<Cluster>,
-    /// The host and the port of the gateway.
-    pub address: String,
-    /// Absent for anonymous requests.
-    pub key: Option<Key>,
-}
-
-pub fn key_in(output: &Value) -> Option<Key> {
-    let field = |name: &str| output[name].as_str().expect("a key").to_owned();
-    Some(Key { id: field("access_key_id"), secret: field("secret_access_key") })
-}
-
-impl S3 {
-    /// Starts a cluster with gateways. Requests go to the first one, as the user `dev`.
-    pub fn start(metadata: u16, storage: u16, gateways: u16) -> S3 {
-        S3::of(Arc::new(Cluster::with_gateways(metadata, storage, gateways)))
-    }
-
-    /// Like [`S3::start`], on a cluster that tests share if they do not disturb others.
-    pub fn shared() -> S3 {
-        static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock();
-        let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::with_gateways(1, 3, 2)));
-        *shared = Arc::downgrade(&cluster);
-        drop(shared);
-        S3::of(cluster)
-    }
-
-    /// Sends requests to the first gateway of a cluster, as the user `dev`.
-    pub fn of(cluster: Arc<Cluster>) -> S3 {
-        let settings = cluster.s3_env();
-        let address = settings["endpoint"].as_str().and_then(|url| url.strip_prefix("http://")).expect("a URL");
-        S3 { cluster, address: address.to_owned(), key: key_in(&settings) }
-    }
-
-    /// Adds a user who may own ten buckets, and returns a sender with a key of that user.
-    pub fn new_user(&self, name: &str) -> S3 {
-        let (scratch, cluster) = (self.cluster.scratch(), &self.cluster);
-        let mut add = cluster.command(&["users", "add", name, "--buckets", "10", "--object-lock", "36525d"]);
-        add.current_dir(scratch.path());
-        crate::cluster::CommandResult::run(add).succeeds();
-        S3 { key: key_in(&cluster.json(&["s3", "key", "create", "--user", name])), ..self.clone() }
-    }
-
-    /// Returns a sender without a key.
-    pub fn anonymous(&self) -> S3 {
-        S3 { key: None, ..self.clone() }
-    }
-
-    /// Returns a sender to another gateway, such as `gateway-2`.
-    pub fn through(&self, gateway: &str) -> S3 {
-        S3 { address: self.cluster.address(gateway), ..self.clone() }
-    }
-
-    /// Creates a bucket, and returns its name.
-    pub fn bucket(&self, name: &str) -> String {
-        self.put(&format!("/{name}")).send().succeeds();
-        name.to_owned()
-    }
-
-    /// Opens a connection to the gateway.
-    pub fn connect(&self) -> Connection {
-        Connection::open(&self.address)
-    }
-
-    /// Begins a request. `target` is a path with an optional query, and is not percent-encoded.
-    pub fn request(&self, method: &str, target: &str) -> Request {
-        Request::new(&self.address, self.key.as_ref(), method, target)
-    }
-
-    pub fn get(&self, target: &str) -> Request {
-        self.request("GET", target)
-    }
-
-    pub fn head(&self, target: &str) -> Request {
-        self.request("HEAD", target)
-    }
-
-    pub fn put(&self, target: &str) -> Request {
-        self.request("PUT", target)
-    }
-
-    pub fn post(&self, target: &str) -> Request {
-        self.request("POST", target)
-    }
-
-    pub fn delete(&self, target: &str) -> Request {
-        self.request("DELETE", target)
-    }
-}

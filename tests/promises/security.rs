@@ -1,6 +1,6 @@
 //! Tests the use of certificates and private keys.
 
-use crate::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,25 +1,8 @@
 //! Tests nodes that hang: the test pauses their processes with SIGSTOP.
 
-use crate::cluster::{Cluster, TIMEOUT, bytes, finish, suspend};
-use rustix::process::{Pid, Signal, kill_process};
+use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, finish};
+use dfs_tests::fault::PausedNode;
 use std::time::{Duration, Instant};
-
-/// Pauses the process of a node. Dropping this value resumes the process.
-pub struct PausedNode(Pid);
-
-impl PausedNode {
-    pub fn new(cluster: &Cluster, node: &str) -> PausedNode {
-        let pid = cluster.process(node);
-        suspend(pid);
-        PausedNode(pid)
-    }
-}
-
-impl Drop for PausedNode {
-    fn drop(&mut self) {
-        let _ = kill_process(self.0, Signal::CONT);
-    }
-}
 
 /// Tests promises A26 and A27 (`docs/PROMISES.md`). The time limit is longer than promised, because the test machine
 /// may be busy. Simulated tests check the promised limit.

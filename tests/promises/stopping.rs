@@ -1,11 +1,11 @@
 //! Tests what happens when nodes are stopped with SIGTERM.
 
-use crate::chunk_writer::ChunkWriter;
-use crate::cluster::{Cluster, TIMEOUT, bytes, executable, finish, signal, wait_until};
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{ReadTrailer, WriteAnswer, WriteTrailer};
+use dfs_tests::chunk_writer::ChunkWriter;
+use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, executable, finish, signal, wait_until};
 use dfs_transport::exchange::CallError;
 use rustix::process::Signal;
 use std::process::{Child, Command, Output, Stdio};

@@ -1,115 +1,18 @@
 //! Tests `sync`, and `copy` with paths such as `dfs:photos`.
 
-use crate::cluster::{Cluster, CommandResult, bytes};
-use crate::metrics::metrics;
-use crate::s3::S3;
-use crate::trees::create_unreadable;
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
+use dfs_tests::cluster::Cluster;
+use dfs_tests::local_tree::create_unreadable;
+use dfs_tests::metrics::metrics;
+use dfs_tests::s3::S3;
+use dfs_tests::sync::User;
 use dfs_transfer::{Comparison, Event, FileProgress, Goal, Kept, Observer, Options, SaveObserver, Side, Transfer};
 use dfs_transport::world::World;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
-use std::fs::{self, File, Permissions};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
-use tempfile::TempDir;
-
-/// A user with a current directory and names for clusters.
-struct User<'a> {
-    cluster: &'a Cluster,
-    home: TempDir,
-}
-
-impl User<'_> {
-    fn of(cluster: &Cluster) -> User<'_> {
-        User { cluster, home: cluster.scratch() }
-    }
-
-    fn path(&self, path: &str) -> PathBuf {
-        self.home.path().join(path)
-    }
-
-    fn write(&self, path: &str, content: impl AsRef<[u8]>) {
-        fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
-        fs::write(self.path(path), content).unwrap();
-    }
-
-    fn read(&self, path: &str) -> String {
-        fs::read_to_string(self.path(path)).unwrap()
-    }
-
-    fn run(&self, line: &str) -> CommandResult {
-        let mut command = self.cluster.command(&line.split(' ').collect::<Vec<_>>());
-        command.current_dir(self.home.path()).env("XDG_CONFIG_HOME", self.path("config"));
-        CommandResult::run(command)
-    }
-
-    /// Runs `sync`, and returns its changes in alphabetical order. Changes of the time of a directory are left out, because
-    /// they depend on the resolution of the clock.
-    #[track_caller]
-    fn changes(&self, arguments: &str) -> String {
-        let listed = self.run(&format!("sync -v {arguments}")).succeeds().stdout;
-        let mut lines: Vec<String> =
-            listed.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect();
-        lines.retain(|line| !(line.starts_with("update") && line.ends_with('/')));
-        lines.sort();
-        lines.join(", ")
-    }
-
-    /// Checks that a dry run lists what `sync` then does, and that another run does nothing.
-    #[track_caller]
-    fn sync(&self, arguments: &str) -> String {
-        let (planned, done) = (self.changes(&format!("--dry-run {arguments}")), self.changes(arguments));
-        assert_eq!(planned, done);
-        let again = self.run(&format!("sync -v --checksum {arguments}")).succeeds();
-        assert!(again.stdout.is_empty() && again.stderr.contains("is up to date"), "{again:?}");
-        done
-    }
-
-    /// Describes everything below a local directory.
-    fn tree(&self, root: &str) -> BTreeMap<PathBuf, String> {
-        let (root, mut found) = (self.path(root), BTreeMap::new());
-        let mut directories = vec![root.clone()];
-        while let Some(directory) = directories.pop() {
-            for path in directory.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
-                let it = path.symlink_metadata().unwrap();
-                let content = it.is_file().then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
-                let description = (it.mode(), it.nlink(), it.modified().unwrap(), content, path.read_link().ok());
-                found.insert(path.strip_prefix(&root).unwrap().to_owned(), format!("{description:?}"));
-                directories.extend(it.is_dir().then_some(path));
-            }
-        }
-        found
-    }
-
-    fn set_time(&self, path: &str, seconds: u64) {
-        File::open(self.path(path))
-            .unwrap()
-            .set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
-            .unwrap();
-    }
-
-    /// Creates the directory `source` with files of all kinds.
-    fn create_source(&self) {
-        for name in ["a", "a.txt", "d/e/f", "d/same", "d/touched", "gone/x"] {
-            self.write(&format!("source/{name}"), name);
-            self.set_time(&format!("source/{name}"), 1000);
-        }
-        self.write("source/large", bytes(200_000, 1));
-        self.write("source/nothing", "");
-        File::create(self.path("source/sparse")).unwrap().write_all_at(b"end", 1 << 20).unwrap();
-        fs::write(self.path("source").join(OsStr::from_bytes(b"bad\xff\n")), "x").unwrap();
-        fs::create_dir(self.path("source/empty")).unwrap();
-        fs::hard_link(self.path("source/large"), self.path("source/d/large")).unwrap();
-        symlink("d", self.path("source/link")).unwrap();
-        let pipe = self.path("source/pipe");
-        rustix::fs::mknodat(rustix::fs::CWD, pipe, rustix::fs::FileType::Fifo, 0o640.into(), 0).unwrap();
-    }
-}
 
 /// Tests promise A115 (`docs/PROMISES.md`). The tree goes up, through the cluster, to another cluster and down.
 #[test]

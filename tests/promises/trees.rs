@@ -1,6 +1,7 @@
 //! Tests uploads and downloads of whole directories.
 
-use crate::cluster::{Cluster, CommandResult, bytes, signal};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal};
+use dfs_tests::local_tree::create_unreadable;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::Signal;
 use std::fs::Permissions;
@@ -10,15 +11,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const FILES: usize = 120;
-
-/// Creates a directory that not even root can open, because its path is too long for a system call.
-pub fn create_unreadable(root: &Path) {
-    let half = vec!["x".repeat(255); 9].join("/");
-    for top in ["upper", "lower"] {
-        std::fs::create_dir_all(root.join(top).join(&half)).unwrap();
-    }
-    std::fs::rename(root.join("lower"), root.join("upper").join(half).join("lower")).unwrap();
-}
 
 /// Creates small files in several directories, and one larger file that has several chunks.
 fn create_tree(root: &Path) {

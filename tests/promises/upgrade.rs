@@ -2,7 +2,7 @@
 
 mod previous_build;
 
-use crate::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
 
 #[test]
 fn nodes_and_clients_run_with_the_example_settings() {

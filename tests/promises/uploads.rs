@@ -1,56 +1,16 @@
 //! Tests uploads that are interrupted.
 
-use crate::cluster::{Cluster, CommandResult, bytes, signal, wait_until};
-use crate::slow::PausedNode;
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal, wait_until};
+use dfs_tests::fault::PausedNode;
+use dfs_tests::upload::{CHUNK, CHUNKS, arguments, interrupt_upload, upload_with_pause};
 use rustix::process::Signal;
 use std::io::Write;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
-
-const CHUNKS: usize = 200;
-const CHUNK: usize = 256 * 1024;
-
-/// Returns the arguments to upload a file one chunk at a time, so that the test can interrupt the upload.
-fn arguments(file: &Path, name: &str) -> Vec<String> {
-    let file = file.to_str().expect("a path");
-    ["upload", "-f", file, "-n", name, "--chunk-size", "256KiB", "--parallel", "1"].map(str::to_owned).to_vec()
-}
 
 fn chunks_stored(cluster: &Cluster) -> u64 {
     let nodes = cluster.json(&["nodes"]);
     nodes["storage"].as_array().expect("nodes").iter().map(|node| node["chunks"].as_u64().unwrap_or(0)).sum()
-}
-
-/// Returns the number of bytes that a process has read from files. An upload reads only a few chunks ahead.
-fn bytes_read(child: &Child) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{}/io", child.id())).unwrap_or_default();
-    let read = io.lines().find_map(|line| line.strip_prefix("rchar: "));
-    read.and_then(|bytes| bytes.trim().parse().ok()).unwrap_or(0)
-}
-
-/// Starts an upload, pauses the process when half of the file is sent, calls `then`, and waits for the result.
-fn upload_with_pause(cluster: &Cluster, file: &Path, name: &str, then: impl FnOnce(&Child)) -> CommandResult {
-    let mut command = cluster.command(&arguments(file, name));
-    let mut child = command.spawn().unwrap();
-    wait_until("half of the file is sent", || {
-        // The process is paused while the test checks it, so that the upload cannot finish in the meantime.
-        signal(&child, Signal::STOP);
-        assert!(child.try_wait().unwrap().is_none(), "the upload ended before it could be interrupted");
-        let enough = bytes_read(&child) >= (CHUNKS * CHUNK / 2) as u64;
-        if !enough {
-            signal(&child, Signal::CONT);
-        }
-        enough
-    });
-    then(&child);
-    signal(&child, Signal::CONT);
-    CommandResult::wait(child)
-}
-
-/// Starts an upload and sends the signal `with` to the process when half of the file is sent.
-fn interrupt_upload(cluster: &Cluster, file: &Path, name: &str, with: Signal) -> CommandResult {
-    upload_with_pause(cluster, file, name, |child| signal(child, with))
 }
 
 fn json(result: &CommandResult) -> serde_json::Value {

@@ -1,9 +1,9 @@
 //! Tests `verify`, which checks every copy of files.
 
-use crate::cluster::{Cluster, bytes, wait_until, wait_within};
-use crate::failures::flip_bits;
-use crate::metrics::{metrics, value};
-use crate::repair::{copies, health};
+use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
+use dfs_tests::fault::flip_bits;
+use dfs_tests::health::{copies, health};
+use dfs_tests::metrics::{metrics, value};
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;

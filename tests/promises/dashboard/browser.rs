@@ -1,6 +1,6 @@
 //! Controls headless Chromium with the DevTools protocol. Its messages are JSON, and each ends with a NUL.
 
-use crate::cluster::{TIMEOUT, wait_until};
+use dfs_tests::cluster::{TIMEOUT, wait_until};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

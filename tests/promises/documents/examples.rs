@@ -7,8 +7,8 @@ mod counter;
 #[allow(dead_code, reason = "the test replaces `main`")]
 mod files;
 
-use crate::cluster::Cluster;
 use dfs_client::Client;
+use dfs_tests::cluster::Cluster;
 
 #[tokio::test]
 async fn the_examples_of_the_client_library_work() {

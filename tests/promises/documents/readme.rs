@@ -4,8 +4,8 @@
 //! runs the simulator's commands, and `.ci/run` must contain the other `cargo` commands.
 
 use super::{lines, root};
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until};
-use crate::mount::is_skipped;
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until};
+use dfs_tests::mount::is_skipped;
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -115,7 +115,7 @@ fn follow(document: &str) {
     assert!(commands.iter().any(|line| line.starts_with("dfs-cli ")), "{commands:?}");
     for line in commands.iter().filter(|line| !line.starts_with("cargo ") && (can_mount || !uses_mount(line))) {
         if line.contains("aws ") && user.run("command -v aws").code != 0 {
-            crate::cluster::skip_for_program(format_args!("`{line}` needs aws"));
+            dfs_tests::cluster::skip_for_program(format_args!("`{line}` needs aws"));
             continue;
         }
         if NEED_WHOLE_CLUSTER.iter().any(|start| line.starts_with(start)) {

@@ -1,12 +1,12 @@
 //! Tests the issuer, the recovery key, and what hosts and joiners may do.
 
-use super::Site;
-use crate::cluster::wait_until;
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, World};
 use dfs_core::id::{History, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{DAY_MS, WallTime};
 use dfs_core::wire::metadata::{JoinRefusal, KeyHolder, NodeMode};
+use dfs_tests::cluster::wait_until;
+use dfs_tests::site::Site;
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, Issuer, describe};
 use dfs_transport::exchange::CallError;

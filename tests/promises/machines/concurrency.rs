@@ -1,7 +1,7 @@
 //! Tests commands that change one machine at the same time, or right after each other.
 
-use super::Site;
-use crate::cluster::{TIMEOUT, finish, pid, signal, suspend, wait_until};
+use dfs_tests::cluster::{TIMEOUT, finish, pid, signal, suspend, wait_until};
+use dfs_tests::site::Site;
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::net::UdpSocket;

@@ -1,7 +1,7 @@
 //! Tests which directories a machine accepts for its nodes, and what it does to them.
 
-use super::Site;
-use crate::cluster::wait_until;
+use dfs_tests::cluster::wait_until;
+use dfs_tests::site::Site;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
@@ -43,7 +43,7 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     let site = Site::new();
     fs::create_dir(site.path("m1")).unwrap();
     if !rustix::process::geteuid().is_root() || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err() {
-        crate::cluster::skip("it needs root");
+        dfs_tests::cluster::skip("it needs root");
         return;
     }
     fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();

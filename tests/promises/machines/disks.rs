@@ -1,29 +1,13 @@
 //! Tests `serve`, `disks` and `doctor`.
 
-use super::Site;
-use crate::cluster::{TIMEOUT, suspend, wait_until};
-use crate::machines::CommandResult;
+use dfs_tests::cluster::{CommandResult, TIMEOUT, suspend, wait_until};
+use dfs_tests::site::{Site, process, process_of};
 use rustix::fs::{CWD, Mode, mkfifoat};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
-
-/// Returns the process of a storage node.
-pub(super) fn process(site: &Site, machine: u8, node: u64) -> Pid {
-    process_of(site, machine, "storage", node)
-}
-
-fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
-    let directory = site.path(&format!("m{machine}"));
-    let wanted = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
-    let is_it = |entry: &fs::DirEntry| {
-        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| wanted.iter().all(|part| line.contains(part)))
-    };
-    let found = fs::read_dir("/proc").unwrap().flatten().find(is_it).expect("the node runs");
-    Pid::from_raw(found.file_name().to_str().unwrap().parse().unwrap()).unwrap()
-}
 
 /// Tests promise 164 (`docs/PROMISES.md`).
 #[test]

@@ -1,32 +1,13 @@
 //! Operators see hosts and disks: their names, their failures, their reboots and their addresses.
 
-use super::Site;
-use crate::cluster::{Cluster, pid, signal, suspend, wait_until};
+use dfs_tests::cluster::{Cluster, pid, signal, suspend, wait_until};
+use dfs_tests::site::Site;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-
-impl Site {
-    /// Returns the name of a disk of a machine in the cluster, once the cluster knows it.
-    fn disk(&self, machine: u8, directory: &str) -> String {
-        let name = format!("m{machine}:{}", self.path(directory).display());
-        wait_until("the cluster knows the disk", || self.admin("nodes").stdout.contains(&name));
-        name
-    }
-
-    fn problem(&self, kind: &str) -> Value {
-        wait_until(kind, || self.problems().iter().any(|found| found == kind));
-        let problems = self.json("status")["problems"].as_array().cloned().unwrap();
-        problems.into_iter().find(|problem| problem["kind"] == kind).unwrap()
-    }
-
-    fn until_healthy(&self) {
-        wait_until("the cluster is healthy", || self.json("status")["verdict"] == "healthy");
-    }
-}
 
 #[test]
 fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
@@ -40,7 +21,7 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
 
     fs::rename(site.path("a2"), site.path("gone")).unwrap();
     fs::create_dir(site.path("a2")).unwrap();
-    kill_process(super::disks::process(&site, 2, 2), Signal::KILL).unwrap();
+    kill_process(dfs_tests::site::process(&site, 2, 2), Signal::KILL).unwrap();
     let problem = site.problem("disk_failed");
     assert!(problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")), "{problem}");
     assert_eq!(problem["command"], format!("dfs-cli disks replace {}", site.path("a2").display()));

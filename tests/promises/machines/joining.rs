@@ -1,9 +1,9 @@
 //! Tests `init`, `invite`, `join` and `leave`.
 
-use super::Site;
-use crate::cluster::{CommandResult, build, wait_until};
 use dfs_client::Invitation;
 use dfs_core::time::DAY_MS;
+use dfs_tests::cluster::{CommandResult, build, wait_until};
+use dfs_tests::site::Site;
 use std::fs;
 use std::net::UdpSocket;
 

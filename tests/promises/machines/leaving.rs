@@ -1,7 +1,7 @@
 //! Tests when `leave` and `disks` refuse to give up a node.
 
-use super::Site;
-use crate::cluster::wait_until;
+use dfs_tests::cluster::wait_until;
+use dfs_tests::site::Site;
 use std::fs;
 
 #[test]

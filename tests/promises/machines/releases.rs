@@ -8,26 +8,23 @@
 
 mod recording;
 
-use super::Site;
-use crate::cluster::{CommandResult, wait_until};
-use crate::s3::{Request, key_in};
 use dfs_client::cluster::ClusterFile;
 use dfs_client::{Invitation, World};
 use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use dfs_core::time::DAY_MS;
 use dfs_formats::Catalog;
+use dfs_tests::cluster::wait_until;
+use dfs_tests::site::Site;
+use dfs_tests::site::stored::{OTHER_MACHINE, RECORDED_NETWORK, read_json};
 use dfs_transport::address::HostAddress;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const ARCHIVE: &str = "cluster.tar.gz";
 /// The cluster at the other end of the mirrors. Releases with format level 2 have it.
 const OTHER_ARCHIVE: &str = "other-site.tar.gz";
-/// The only machine of that cluster.
-const OTHER_MACHINE: u8 = 5;
 /// The machines that can have a metadata node and disks. The first always has them.
 const SERVERS: [u8; 3] = [1, 2, 4];
 /// The directories of these disks.
@@ -36,86 +33,12 @@ const DISKS: [&str; 6] = ["a1", "b1", "a2", "b2", "a4", "b4"];
 const DIRECTORIES: [&str; 2] = ["in-snapshot", "in-log"];
 /// The JSON output of the release, by command line.
 const OUTPUTS: &str = "outputs.json";
-/// The addresses in the stored data begin with this. No other site has them.
-const RECORDED_NETWORK: &str = "127.251.0";
 /// More than one group of chunks of 64 KiB.
 const LARGE_BYTES: usize = 1_200_000;
 
 /// Returns bytes that compress well, and differ from page to page. The stored files have them, so they never change.
 fn content(name: &str, length: usize) -> Vec<u8> {
     (0_u32..).flat_map(|page| format!("{:.<4095}\n", format!("{name} {page}")).into_bytes()).take(length).collect()
-}
-
-impl Site {
-    fn tar(&self, archive: &Path, arguments: &str) {
-        let mut command = Command::new("tar");
-        command.arg("--file").arg(archive).args(arguments.split_whitespace()).current_dir(self.path(""));
-        CommandResult::run(command).succeeds();
-    }
-
-    /// Returns those of these machines that the site has.
-    fn present(&self, machines: impl IntoIterator<Item = u8>) -> Vec<u8> {
-        machines.into_iter().filter(|machine| self.path(&format!("m{machine}")).exists()).collect()
-    }
-
-    fn replace_in_machine_files(&self, old: &str, new: &str) {
-        for machine in self.present(1..=OTHER_MACHINE) {
-            let path = self.path(&format!("m{machine}/machine.toml"));
-            fs::write(&path, fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
-        }
-    }
-
-    /// Returns a stopped copy of a stored cluster, with its own addresses and new certificates.
-    fn extracted(archive: &Path) -> Site {
-        let site = Site::new();
-        site.tar(archive, "--extract --gzip --touch --no-same-owner");
-        site.replace_in_machine_files(RECORDED_NETWORK, &site.network);
-        for machine in site.present(1..=OTHER_MACHINE) {
-            site.run(machine, "certs renew --recovery-key recovery.key").succeeds();
-        }
-        site
-    }
-
-    /// Replaces the administrator, whose certificate may have expired. `machine` has a metadata node.
-    fn add_successor(&self, machine: u8) {
-        let admin = format!("certs admin successor --metadata {}:7001", self.address(machine));
-        wait_until("the cluster has a new administrator", || self.admin(&admin).code == 0);
-    }
-
-    fn gateway_address(&self) -> String {
-        format!("{}:7900", self.address(3))
-    }
-
-    fn start_gateway(&self) {
-        self.start(3);
-        wait_until("the gateway serves", || self.log(3).contains("serving S3"));
-    }
-
-    /// Returns a request with the stored access key.
-    fn s3(&self, method: &str, target: &str) -> Request {
-        let key = key_in(&read_json(&self.path("access-key.json")));
-        Request::new(&self.gateway_address(), key.as_ref(), method, target)
-    }
-
-    /// Returns all JSON values that a command prints, as an array.
-    fn json_lines(&self, line: &str) -> Value {
-        let output = self.admin(&format!("{line} --json")).succeeds().stdout;
-        serde_json::Deserializer::from_str(&output).into_iter::<Value>().map(Result::unwrap).collect()
-    }
-
-    fn store(&self, command: &str, name: &str, bytes: &[u8]) {
-        fs::write(self.path("source"), bytes).unwrap();
-        self.admin(&format!("{command} source {name}")).succeeds();
-    }
-
-    #[track_caller]
-    fn assert_content(&self, name: &str, bytes: &[u8]) {
-        assert!(self.admin(&format!("cat {name}")).succeeds().stdout.as_bytes() == bytes, "{name} differs");
-    }
-}
-
-fn read_json(path: &Path) -> Value {
-    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
 }
 
 /// A stopped copy of the cluster of a release.

@@ -1,7 +1,6 @@
 //! Tests `dfs-cli mirror`, and the service that runs the rounds.
 
-use super::two_clusters;
-use crate::cluster::{Cluster, CommandResult, bytes, wait_until, wait_within};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until, wait_within};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -130,7 +129,7 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
         cluster.put(name, b"1");
     }
     run(&cluster, "grant / --group everyone --allow all").succeeds();
-    crate::rights::add_user(&cluster, "alice");
+    dfs_tests::cluster::add_user(&cluster, "alice");
     for taken in ["alice", "local", "mirror-2-1"] {
         run(&cluster, &format!("mirror allow projects {taken}")).fails(6, "ordinary user");
     }

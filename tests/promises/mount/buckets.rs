@@ -1,7 +1,8 @@
 //! A mount in a bucket with versioning.
 
-use super::Mounted;
-use crate::s3::S3;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
+use dfs_tests::s3::S3;
 use std::sync::Arc;
 
 /// Creates a bucket with versioning, and mounts it.

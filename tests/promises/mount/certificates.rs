@@ -1,6 +1,10 @@
 //! A mount and its certificate.
 
-use super::*;
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
+use std::fs::{self};
+use std::sync::Arc;
 
 /// Tests promises A120 and A122 (`docs/PROMISES.md`). The old key is revoked, so that the test need not wait for its end.
 #[test]

@@ -1,7 +1,8 @@
 //! `mount`, `umount` and `mount.dfs`.
 
-use super::{Mounted, ended, is_mounted};
-use crate::cluster::{signal, wait_until};
+use dfs_tests::cluster::{signal, wait_until};
+use dfs_tests::mount::{Mounted, ended, is_mounted};
+use dfs_tests::needs;
 use rustix::process::Signal;
 use std::fs;
 

@@ -1,8 +1,9 @@
 //! Copies within a mount move no bytes, and programs find the holes of files.
 
 use super::model::{copy, map, open};
-use super::{MIB, Mounted};
-use crate::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes};
+use dfs_tests::mount::{MIB, Mounted};
+use dfs_tests::needs;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use std::fs;

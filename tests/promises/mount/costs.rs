@@ -1,8 +1,9 @@
 //! Promise 104: what work in a mount costs in requests, log entries and memory.
 
-use super::{MIB, Mounted};
-use crate::cluster::{Cluster, wait_until};
-use crate::metrics::{metrics, value};
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::metrics::{metrics, value};
+use dfs_tests::mount::{MIB, Mounted};
+use dfs_tests::needs;
 use std::fs;
 use std::time::Instant;
 

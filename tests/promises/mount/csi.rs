@@ -1,63 +1,15 @@
 //! Promises 230 to 233: volumes for Kubernetes.
 
-mod kubelet;
-
-use super::{is_skipped, lacks_root};
-use crate::cluster::{Cluster, bytes, suspend, wait_until};
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
-use kubelet::{Kubelet, Manner, PARTS, capability, size};
+use dfs_tests::cluster::{Cluster, bytes, suspend, wait_until};
+use dfs_tests::csi::{deletion_of, live, start};
+use dfs_tests::kubelet::{Manner, PARTS, capability, size};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
-
-fn start(cluster: impl FnOnce() -> Arc<Cluster>, class: &str) -> Option<Kubelet> {
-    (!lacks_root() && !is_skipped(&[])).then(|| Kubelet::start(cluster(), class))
-}
-
-fn deletion_of(volume: &str) -> DeleteVolume {
-    DeleteVolume { volume_id: volume.to_owned() }
-}
-
-/// Takes a volume through all calls.
-fn live(kubelet: &Kubelet) {
-    let (volume, content) = (kubelet.create("first", None), bytes(300_000, 1));
-    let pod = kubelet.start_pod(&volume, "pod");
-    assert_eq!(pod.metadata().unwrap().mode() & 0o7777, 0o2777);
-    fs::create_dir(pod.join("d")).and_then(|()| fs::write(pod.join("d/file"), &content)).unwrap();
-    fs::hard_link(pod.join("d/file"), pod.join("link")).unwrap();
-    let expanded = kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range: size(16 << 20) });
-    assert_eq!(expanded.capacity_bytes, 16 << 20);
-    let snapshot_id = kubelet
-        .call(&CreateSnapshot { source_volume_id: volume.clone(), name: format!("of-{}", kubelet.class) })
-        .snapshot
-        .snapshot_id;
-    fs::write(pod.join("later"), "later").unwrap();
-    let of_snapshot = ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
-    let of_volume = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
-    for (name, source) in [("restored", of_snapshot), ("cloned", of_volume)] {
-        let copy = kubelet.create(name, Some(source));
-        let manner = kubelet.manner.replace(Manner::Once);
-        let root = kubelet.start_pod(&copy, name);
-        assert!(fs::read(root.join("link")).unwrap() == content);
-        assert_eq!(
-            (root.join("d/file").metadata().unwrap().nlink(), root.join("later").exists()),
-            (2, name == "cloned")
-        );
-        kubelet.end_pod(&copy, name);
-        kubelet.call(&deletion_of(&copy));
-        kubelet.manner.set(manner);
-    }
-    kubelet.end_pod(&volume, "pod");
-    kubelet.fails(&deletion_of(&volume), Code::FAILED_PRECONDITION, "delete its snapshots first");
-    kubelet.call(&DeleteSnapshot { snapshot_id });
-    kubelet.call(&deletion_of(&volume));
-    assert_eq!(kubelet.cluster.json(&["stat", &kubelet.class])["entries"], 0, "a draft or a volume is left");
-    assert_eq!(kubelet.mounts(), [""; 0]);
-}
 
 /// Tests promise A230 (`docs/PROMISES.md`).
 #[test]

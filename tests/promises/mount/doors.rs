@@ -1,9 +1,10 @@
 //! Tests the mount together with the command line and S3, and the features that NFS servers need.
 
-use super::{Mounted, lacks_root};
-use crate::cluster::{Cluster, wait_until};
-use crate::s3::S3;
-use crate::s3::gateway::GatewayProcess;
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::mount::{Mounted, lacks_root};
+use dfs_tests::needs;
+use dfs_tests::s3::S3;
+use dfs_tests::s3::gateway::GatewayProcess;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     std::fs::write(local.join("emptied"), "").unwrap();
     wait_until("the program has looked", || local.join("looked").exists());
     s3.put("/doors-inbox/in/box/second").body("2").send().succeeds();
-    super::ended(program).succeeds();
+    dfs_tests::mount::ended(program).succeeds();
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Erasure coding on three hosts with two disks each, through the command line, a mount and S3.
 
-use super::{Mounted, is_skipped};
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until, wait_within};
-use crate::s3::S3;
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until, wait_within};
+use dfs_tests::mount::{Mounted, is_skipped};
+use dfs_tests::s3::S3;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};

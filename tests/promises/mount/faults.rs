@@ -1,8 +1,9 @@
 //! Promise 105: what programs notice of faults.
 
-use super::programs::INSERTS;
-use super::{MIB, Mounted, ended, locks, model, programs, semantics, sharing};
-use crate::cluster::{Cluster, CommandResult, bytes, executable, signal};
+use super::{locks, model, programs, semantics, sharing};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal};
+use dfs_tests::mount::{INSERTS, MIB, Mounted, ended, repeat_during_a_chaos_tour};
+use dfs_tests::needs;
 use rustix::process::Signal;
 use std::io::Write;
 
@@ -59,17 +60,6 @@ fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
 #[ignore = "takes MOUNT_MINUTES, ten by default, and breaks the cluster that other tests share"]
 fn everything_works_during_a_chaos_tour() {
     needs!();
-    let (cluster, seed) = (Cluster::shared(), model::variable("MOUNT_SEED", 1));
-    let mut tour = executable();
-    tour.args([
-        "chaos",
-        "tour",
-        "--seed",
-        &seed.to_string(),
-        "--for",
-        &format!("{}m", model::variable("MOUNT_MINUTES", 10)),
-    ]);
-    let mut tour = tour.arg("--dir").arg(cluster.path()).stderr(std::io::stderr()).spawn().unwrap();
     let tests = [
         programs::tar_extracts_an_archive,
         programs::git_keeps_a_repository,
@@ -89,13 +79,11 @@ fn everything_works_during_a_chaos_tour() {
         sharing::two_mounts_that_append_lose_nothing,
         sharing::writes_of_two_mounts_to_one_file_are_combined,
     ];
-    let mut rounds = 0;
-    while tour.try_wait().unwrap().is_none() {
+
+    repeat_during_a_chaos_tour(|seed| {
         tests.iter().for_each(|test| test());
-        model::compare(seed + rounds, 10_000);
-        rounds += 1;
-    }
-    println!("{}{rounds} rounds of all tests", ended(tour).succeeds().stdout);
+        model::compare(seed, 10_000);
+    });
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Promise 111: files and directories keep their identity, in every mount and under every name.
 
-use super::{Mounted, ended};
-use crate::cluster::Cluster;
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::needs;
 use std::os::unix::net::{UnixListener, UnixStream};
 
 #[test]

@@ -1,7 +1,8 @@
 //! Promise 114: locks and lock files exclude all machines, and a program that has lost a lock changes nothing.
 
-use super::{Mounted, ended};
-use crate::cluster::Cluster;
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::needs;
 
 /// Runs a script in two mounts at once. It knows which one it is as `$ME`.
 fn run_in_both(mounts: [&Mounted; 2], script: &str) {

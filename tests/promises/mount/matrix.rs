@@ -3,11 +3,12 @@
 #[path = "../../../sim/src/matrix/model.rs"]
 mod model;
 
-use super::{Mounted, lacks_root};
-use crate::cluster::CommandResult;
-use crate::s3::S3;
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::MirrorChange;
+use dfs_tests::cluster::CommandResult;
+use dfs_tests::mount::{Mounted, lacks_root};
+use dfs_tests::needs;
+use dfs_tests::s3::S3;
 use futures_util::FutureExt;
 use model::{ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Door, Doors, Facts, Kind, METADATA, Operation, Place};
 use std::fs::{self, Permissions};
@@ -31,7 +32,7 @@ impl RealDoors<'_> {
         let mut doors = RealDoors::named(s3, place, place.directory());
         if place == Place::Mirrored {
             let target = RealDoors::named(s3, place, format!("{}-target", place.directory()));
-            let (source, file) = (&doors.mounted.prefix, crate::rights::add_user(&s3.cluster, MIRROR_USER));
+            let (source, file) = (&doors.mounted.prefix, dfs_tests::cluster::add_user(&s3.cluster, MIRROR_USER));
             s3.cluster.run(&["grant", source, "--user", MIRROR_USER, "--allow", "list,read"]).succeeds();
             doors.with_client(async |client| {
                 let [source, target] =
@@ -198,7 +199,7 @@ fn all_doors_agree_with_one_model_in_each_kind_of_place() {
     if lacks_root() {
         return;
     }
-    let (s3, mut random) = (S3::shared(), crate::cluster::bytes(10_000, 50).into_iter());
+    let (s3, mut random) = (S3::shared(), dfs_tests::cluster::bytes(10_000, 50).into_iter());
     for place in Place::ALL {
         let (mut doors, below) = (RealDoors::new(&s3, place), |count| usize::from(random.next().unwrap()) % count);
         model::run(&mut doors, place, 1, below).now_or_never().expect("real doors block").unwrap();

@@ -2,8 +2,9 @@
 //!
 //! `MOUNT_SEED` and `MOUNT_STEPS` choose another run.
 
-use super::{MIB, Mounted};
-use crate::cluster::bytes;
+use dfs_tests::cluster::bytes;
+use dfs_tests::mount::{MIB, Mounted, variable};
+use dfs_tests::needs;
 use memmap2::{MmapMut, MmapOptions};
 use rustix::fs::{Advice, FallocateFlags, SeekFrom, copy_file_range, fadvise, fallocate, seek};
 use std::fs::{self, File};
@@ -17,10 +18,6 @@ struct Step {
     kind: u64,
     offset: u64,
     length: u64,
-}
-
-pub fn variable(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
 pub fn open(path: &Path) -> io::Result<File> {

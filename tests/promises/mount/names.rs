@@ -1,6 +1,7 @@
 //! Promise 113: names have any bytes, and paths can be longer than those of a system call.
 
-use super::Mounted;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 use std::fs::File;

@@ -1,6 +1,7 @@
 //! Promise 102: two mounts that use one open file get the results of one local disk.
 
-use super::Mounted;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
 
 #[track_caller]
 fn in_two_mounts(program: &str) {

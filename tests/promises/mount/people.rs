@@ -1,8 +1,8 @@
 //! Many people on one machine: users with uids, personal and shared mounts, and access control lists.
 
-use super::{Mounted, lacks_root};
-use crate::cluster::Cluster;
-use crate::rights::add_user;
+use dfs_tests::cluster::{Cluster, add_user};
+use dfs_tests::mount::{Mounted, lacks_root};
+use dfs_tests::needs;
 
 /// `as_user UID COMMAND...` runs a command as a user whose only group has the same number.
 const AS_USER: &str = r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
@@ -66,7 +66,7 @@ fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
             .status()
             .is_ok_and(|it| it.success())
     {
-        return crate::cluster::skip("this needs a PID namespace");
+        return dfs_tests::cluster::skip("this needs a PID namespace");
     }
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"cd; mkdir inner; unshare --pid --fork --kill-child $DFS mount inner 2> inner.log & trap 'exec 3>&-; umount -l inner' EXIT

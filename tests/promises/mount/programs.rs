@@ -1,16 +1,12 @@
 //! Promise 106: real programs work. A second mount checks their results, so that no cache can hide an error.
 
-use super::Mounted;
+use dfs_tests::mount::{INSERTS, Mounted};
+use dfs_tests::needs;
 
 /// Makes the local directory `$LOCAL/tree`.
 const TREE: &str = r#"(mkdir -p $LOCAL/tree/{a/b,'with space',empty}; cd $LOCAL/tree
     for n in {1..20}; do seq $((n * n * 20)) >a/b/$n; done; head -c 5M /dev/urandom >'with space/große'; : >nothing
     ln -s a/b/1 link; ln -s ../link a/up; chmod 750 a/b/2 a; chmod 444 a/b/3; find . -exec touch -h -d 2001-02-03 {} +)"#;
-
-/// Adds rows to a database, in 20 transactions.
-pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if not exists t(a integer primary key, b);
-    create index if not exists i on t(b); insert into t(b) values (randomblob(3000)), (randomblob(50));
-    update t set b = randomblob(900) where a % 7 = $n % 7; commit;"; done"#;
 
 #[test]
 pub fn tar_extracts_an_archive() {

@@ -1,6 +1,7 @@
 //! Quotas in a mount.
 
-use super::Mounted;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
 
 #[test]
 fn a_quota_shows_in_df_and_refuses_writes_and_links_across_it() {

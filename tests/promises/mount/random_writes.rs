@@ -1,7 +1,11 @@
 //! Scattered writes with `fsync`, as databases and disk images make them.
 
-use super::*;
-use crate::cluster::bytes;
+use dfs_tests::cluster::{bytes, wait_until};
+use dfs_tests::mount::{MIB, Mounted};
+use dfs_tests::needs;
+use std::fs::{self, File};
+use std::io::Write;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileExt, MetadataExt};
 

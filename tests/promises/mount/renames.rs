@@ -1,6 +1,7 @@
 //! Promises 102 and 103: renames, exchanges and late links, within a mount and between mounts.
 
-use super::Mounted;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, XattrFlags, fsetxattr, getxattr, linkat, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -71,7 +72,7 @@ fn files_and_directories_are_exchanged() {
     let writer = first.writer("new", b"not stored yet");
     assert_eq!(exchange(&first, "new", "a/d"), Ok(()));
     assert_eq!([first.stored("a/d"), first.stored("new")], [&b"not stored yet"[..], b"file\n"]);
-    super::ended(writer).succeeds();
+    dfs_tests::mount::ended(writer).succeeds();
 }
 
 #[test]

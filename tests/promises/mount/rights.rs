@@ -1,8 +1,8 @@
 //! A mount has the rights of the user in its certificate.
 
-use super::Mounted;
-use crate::cluster::Cluster;
-use crate::rights::add_user;
+use dfs_tests::cluster::{Cluster, add_user};
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
 
 #[test]
 fn a_missing_right_fails_the_open_and_not_the_close() {

@@ -1,7 +1,8 @@
 //! Promise 103: what programs do with files.
 
-use super::{MIB, Mounted};
-use crate::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes};
+use dfs_tests::mount::{MIB, Mounted};
+use dfs_tests::needs;
 use rustix::fs::{CWD, RenameFlags, XattrFlags, getxattr, listxattr, removexattr, renameat_with, setxattr};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -122,6 +123,6 @@ fn a_directory_of_several_pages_is_listed_and_removed() {
     mount.run("mkdir d; cd d; seq 1200 | xargs -P 8 -n 150 touch");
     let writer = mount.writer("d/1201", b"not stored yet");
     mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");
-    super::ended(writer).succeeds();
+    dfs_tests::mount::ended(writer).succeeds();
     mount.run("is '' ls");
 }

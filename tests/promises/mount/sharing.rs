@@ -1,7 +1,8 @@
 //! Promises 102 and 104: what other clients see and when, and what that costs.
 
-use super::{MIB, Mounted, ended};
-use crate::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::mount::{MIB, Mounted, ended};
+use dfs_tests::needs;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;

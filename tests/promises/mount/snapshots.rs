@@ -1,13 +1,10 @@
 //! Promises 200 to 202: taking and restoring snapshots of files that programs write through a mount.
 
-use super::Mounted;
-use crate::cluster::Cluster;
-use crate::s3::S3;
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::{DESCRIBE, Mounted};
+use dfs_tests::needs;
+use dfs_tests::s3::S3;
 use std::sync::Arc;
-
-/// Prints all that a restore must bring back.
-const DESCRIBE: &str = r#"describe() { (cd "$1"; find . -printf '%p %y %m %U:%G %n %l %T@\n' | sort; find . -type f -exec sha256sum {} + | sort; getfacl -nRP . | sort); }
-"#;
 
 #[test]
 fn one_command_undoes_all_that_a_stolen_key_has_done() {

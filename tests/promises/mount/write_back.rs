@@ -1,8 +1,9 @@
 //! Promises 102 and 105: when written bytes are stored, and what programs notice if that is not possible.
 
-use super::{Mounted, ended};
-use crate::cluster::{Cluster, wait_until};
 use dfs_nodes::fault::NodeFault;
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::needs;
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{Read, Write};

@@ -5,8 +5,6 @@
 
 mod gateway;
 
-use crate::cluster::{Cluster, TIMEOUT};
-use crate::peer::{TestPeer, deadline, destination};
 use crate::permissions::all_calls;
 use dfs_core::id::Revision;
 use dfs_core::id::{
@@ -21,6 +19,8 @@ use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
+use dfs_tests::cluster::{Cluster, TIMEOUT};
+use dfs_tests::peer::{TestPeer, deadline, destination};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! Tests promises A158 and A159 (`docs/PROMISES.md`). The gateway does what a request says, or refuses it.
 //! The unit tests of `gateway/src/api.rs` walk all operations.
 
-use super::S3;
+use dfs_tests::s3::S3;
 
 #[test]
 fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
@@ -90,7 +90,7 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
 #[test]
 fn a_user_gets_no_bucket_with_a_name_that_others_use() {
     let s3 = S3::shared();
-    let eve = S3 { key: super::key_in(&add_without_home(&s3, "eve")), ..s3.clone() };
+    let eve = S3 { key: dfs_tests::s3::key_in(&add_without_home(&s3, "eve")), ..s3.clone() };
     s3.cluster.put("dumps/monday", b"secret");
     s3.cluster.run(&["rm", "dumps/monday"]).succeeds();
     s3.delete(&format!("/{}", s3.bucket("given-up"))).send().succeeds();

@@ -1,6 +1,6 @@
 //! Buckets and their settings: tags, lifecycle rules, CORS, and the settings that do not exist.
 
-use super::S3;
+use dfs_tests::s3::S3;
 
 #[test]
 fn a_bucket_is_a_directory_from_its_creation_to_its_deletion() {

@@ -1,10 +1,10 @@
 //! Tests promise A150 (`docs/PROMISES.md`) with real S3 clients. A test says so if it is skipped because its client is missing.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
+use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
+use dfs_tests::s3::is_skipped;
 use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use tempfile::TempDir;
 
 const MIB: usize = 1 << 20;
@@ -17,14 +17,6 @@ const FILES: [(&str, usize); 6] = [
     ("deep/chunk", 4 * MIB + 1),
     ("large", 11 * MIB),
 ];
-
-/// Returns true, and says so, if one of the shell commands in `probes` fails.
-pub(super) fn is_skipped(probes: &[&str]) -> bool {
-    let works = |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|it| it.status.success());
-    let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
-    crate::cluster::skip_for_program(format_args!("`{probe}` fails"));
-    true
-}
 
 /// A user of a cluster with one gateway. Its home directory has the directory `source`.
 struct User {
@@ -120,7 +112,7 @@ fn aws_syncs_a_tree_in_both_directions() {
 /// aws sends such a request for an empty file. It gets no `100 Continue`, and would hang in its next request on that connection.
 #[test]
 fn the_connection_ends_after_an_empty_body_that_expects_a_continue() {
-    let s3 = super::S3::shared();
+    let s3 = dfs_tests::s3::S3::shared();
     s3.cluster.run(&["s3", "bucket", "create", "expects-continue", "--owner", "dev"]).succeeds();
     let url = s3.cluster.run(&["s3", "presign", "expects-continue/empty", "--put"]).succeeds().stdout;
     let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();

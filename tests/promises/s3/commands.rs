@@ -1,6 +1,6 @@
 //! Tests the commands around the S3 gateway: `s3`, `bench s3`, and gateways in local clusters.
 
-use crate::cluster::{Cluster, CommandResult, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, wait_until};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,13 +1,13 @@
 //! Copies of whole objects.
 
-use super::S3;
+use dfs_tests::s3::S3;
 
 #[test]
 fn a_copy_has_the_bytes_of_its_source_and_the_attributes_that_its_directives_select() {
     let s3 = S3::shared();
     let (source, target) = (&format!("/{}/a", s3.bucket("copy-from")), &format!("/{}/b", s3.bucket("copy-to")));
     let put = s3.put(source).header("x-amz-meta-color", "red").header("x-amz-tagging", "old=1");
-    let etag = super::objects::etag(put.body("123456789").send());
+    let etag = dfs_tests::s3::etag(put.body("123456789").send());
     for (metadata, tags, color, tag) in [("COPY", "REPLACE", "red", "new"), ("REPLACE", "COPY", "blue", "old")] {
         let copy = s3.put(target).header("x-amz-copy-source", source);
         let copy = copy.header("x-amz-metadata-directive", metadata).header("x-amz-tagging-directive", tags);

@@ -1,6 +1,6 @@
 //! Promises 153 and 156: ACLs and bucket policies, which are grants on directories.
 
-use super::S3;
+use dfs_tests::s3::S3;
 use serde_json::{Value, json};
 
 /// Returns what a caller may do with a directory that has the object `key`.

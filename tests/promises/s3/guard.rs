@@ -1,10 +1,10 @@
 //! A156: requests that the S3 library alone would wrongly accept, and signatures in all their forms.
 
-use super::gateway::GatewayProcess;
-use super::signature::{Key, Signer};
-use super::{Request, S3};
-use crate::cluster::{CommandResult, bytes, wait_until};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use dfs_tests::cluster::{CommandResult, bytes, wait_until};
+use dfs_tests::s3::gateway::GatewayProcess;
+use dfs_tests::s3::signature::{Key, Signer};
+use dfs_tests::s3::{Request, S3};
 use std::io::Write;
 use std::process::Stdio;
 

@@ -1,8 +1,8 @@
 //! The operator's commands cover older versions, parts and the trash, and not only files with a name.
 
-use super::S3;
-use crate::cluster::{bytes, wait_until};
-use crate::failures::flip_bits;
+use dfs_tests::cluster::{bytes, wait_until};
+use dfs_tests::fault::flip_bits;
+use dfs_tests::s3::S3;
 use serde_json::Value;
 
 /// Creates a bucket with object lock.

@@ -1,8 +1,8 @@
 //! Tests promise A157 (`docs/PROMISES.md`): a request whose client has given up does not undo later writes.
 
-use super::S3;
-use super::gateway::GatewayProcess;
-use crate::cluster::wait_until;
+use dfs_tests::cluster::wait_until;
+use dfs_tests::s3::S3;
+use dfs_tests::s3::gateway::GatewayProcess;
 use rustix::process::Signal;
 
 #[test]

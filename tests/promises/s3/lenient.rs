@@ -1,7 +1,7 @@
 //! Requests that clients make with their defaults, and that the library of the gateway would refuse.
 
-use super::S3;
-use super::signature::Signer;
+use dfs_tests::s3::S3;
+use dfs_tests::s3::signature::Signer;
 
 #[test]
 fn odd_headers_pass_and_still_need_a_right_signature() {

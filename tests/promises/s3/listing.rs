@@ -1,6 +1,6 @@
 //! Listings of objects and of their versions.
 
-use super::{Response, S3};
+use dfs_tests::s3::{Response, S3};
 use std::collections::BTreeSet;
 
 /// Returns the keys and the common prefixes of a page, in order.

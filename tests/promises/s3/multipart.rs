@@ -1,9 +1,8 @@
 //! Multipart uploads.
 
-use super::objects::etag;
-use super::{Response, S3};
-use crate::cluster::bytes;
 use dfs_core::limit::PART_BYTES_MIN;
+use dfs_tests::cluster::bytes;
+use dfs_tests::s3::{Response, S3, etag};
 
 /// The ETag of an object of [`first_part`] and [`LAST_PART`].
 const ETAG: &str = "\"dc2bc882b07e1e67a48bed8997ce6caf-2\"";

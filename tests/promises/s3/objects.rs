@@ -1,18 +1,12 @@
 //! Storing, reading, tagging and deleting objects.
 
-use super::{Response, S3};
-use crate::cluster::bytes;
+use dfs_tests::cluster::bytes;
+use dfs_tests::s3::{S3, etag};
 
 const DIGITS: &str = "123456789";
 const ETAG_OF_DIGITS: &str = "\"25f9e794323b453885f5181f1b624d0b\"";
 const CRC32_OF_DIGITS: &str = "y/Q5Jg==";
 const LONG_AGO: &str = "Sat, 01 Jan 2000 00:00:00 GMT";
-
-/// Returns the header `ETag` of a request that has succeeded.
-#[track_caller]
-pub fn etag(response: Response) -> String {
-    response.succeeds().header("etag").expect("an ETag").to_owned()
-}
 
 /// A151.
 #[test]

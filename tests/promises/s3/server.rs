@@ -1,9 +1,9 @@
 //! The gateway as a server: HTTPS, hosts, limits, slow clients, health, its log, and stopping.
 
-use super::gateway::GatewayProcess;
-use super::{Connection, S3};
-use crate::cluster::{CommandResult, build, bytes, executable, wait_until};
 use dfs_core::id::Role;
+use dfs_tests::cluster::{CommandResult, build, bytes, executable, wait_until};
+use dfs_tests::s3::gateway::GatewayProcess;
+use dfs_tests::s3::{Connection, S3};
 use dfs_transport::authority::Authority;
 use dfs_transport::world::World;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -147,7 +147,7 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
 
 #[test]
 fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
-    if super::clients::is_skipped(&["command -v openssl"]) {
+    if dfs_tests::s3::is_skipped(&["command -v openssl"]) {
         return;
     }
     let s3 = S3::shared();

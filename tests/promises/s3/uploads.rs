@@ -1,10 +1,10 @@
 //! A152: a body that is cut off, or that does not match its digests, stores nothing.
 
-use super::gateway::GatewayProcess;
-use super::signature::{Signer, sha256};
-use super::{Response, S3};
-use crate::cluster::{TIMEOUT, bytes, wait_within};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use dfs_tests::cluster::{TIMEOUT, bytes, wait_within};
+use dfs_tests::s3::gateway::GatewayProcess;
+use dfs_tests::s3::signature::{Signer, sha256};
+use dfs_tests::s3::{Response, S3};
 use sha2::{Digest, Sha256};
 
 /// One size for each way through the gateway: empty, hashed at once, read whole, and streamed in two chunks.

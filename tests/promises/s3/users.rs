@@ -1,7 +1,7 @@
 //! What one user can and cannot do to the others: quotas, object lock, purges and owners of buckets.
 
-use super::{S3, key_in};
-use crate::cluster::{CommandResult, bytes};
+use dfs_tests::cluster::{CommandResult, bytes};
+use dfs_tests::s3::{S3, key_in};
 
 fn run(s3: &S3, line: &str) -> CommandResult {
     s3.cluster.run(&Vec::from_iter(line.split(' ')))
@@ -77,7 +77,7 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
 #[test]
 fn only_an_administrator_purges_what_is_young() {
     let s3 = S3::start(1, 1, 1);
-    let file = crate::rights::add_user(&s3.cluster, "ann");
+    let file = dfs_tests::cluster::add_user(&s3.cluster, "ann");
     run(&s3, "settings set purge_after_ms=1h").succeeds();
     s3.cluster.put("home/ann/a", b"bytes");
     run(&s3, "rm home/ann/a").succeeds();
@@ -91,7 +91,7 @@ fn only_an_administrator_purges_what_is_young() {
 #[test]
 fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
     let s3 = S3::shared();
-    let file = crate::rights::add_user(&s3.cluster, "escaper");
+    let file = dfs_tests::cluster::add_user(&s3.cluster, "escaper");
     run(&s3, "users set escaper --quota 1MiB --buckets 1").succeeds();
     let (scratch, own) = (s3.cluster.scratch(), |line: &str| run(&s3, &format!("{line} --cluster {}", file.display())));
     let local = scratch.path().join("bytes");

@@ -1,6 +1,6 @@
 //! Promise 154: versioning and object lock, through the gateway and through the command line.
 
-use super::{Response, S3};
+use dfs_tests::s3::{Response, S3};
 
 const FAR: &str = "2100-01-01T00:00:00.000Z";
 const FARTHER: &str = "2101-01-01T00:00:00.000Z";

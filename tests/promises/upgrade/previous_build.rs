@@ -1,9 +1,9 @@
 //! Tests promise A101 (`docs/PROMISES.md`) with a real earlier build. `scripts/upgrade` runs this.
 
-use crate::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
-use crate::machines::Site;
-use crate::s3::{Request, key_in};
 use dfs_core::format::FormatLevel;
+use dfs_tests::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
+use dfs_tests::s3::{Request, key_in};
+use dfs_tests::site::Site;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -74,7 +74,7 @@ impl MixedCluster {
             let address = format!("{}:7900", site.address(machine));
             add(program, machine, format!("{} --s3-listen {address}", join("gateway")));
             wait_until("the gateway serves", || site.log(machine).contains("serving S3"));
-            if !crate::mount::is_skipped(&[]) {
+            if !dfs_tests::mount::is_skipped(&[]) {
                 let path = site.path(&format!("mount-{machine}"));
                 fs::create_dir(&path).unwrap();
                 mixed.run(program, &format!("mount {} -d", path.display()));

@@ -19,8 +19,15 @@ pub const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns the path of the program under test. `DFS_CLI` can name an optimised build of this tree, by its absolute path.
 pub fn this_build() -> &'static str {
-    static PATH: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("DFS_CLI").ok());
-    PATH.as_deref().unwrap_or(env!("CARGO_BIN_EXE_dfs-under-test"))
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        let path = std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-under-test"));
+        path.unwrap_or_else(|_| {
+            // This test runs without Cargo, for example in a debugger. It is in `deps`, next to the program.
+            let test = std::env::current_exe().expect("the path of this test");
+            test.parent().expect("a directory").with_file_name("dfs-under-test").display().to_string()
+        })
+    });
+    &PATH
 }
 
 /// A running cluster whose data is in a temporary directory.
@@ -158,7 +165,7 @@ impl Cluster {
         self.put(name, bytes);
         let wanted = self.json(&["stat", "--name", name])["replication"].as_u64();
         wait_until("the file has all its copies", || {
-            crate::repair::copies(self, name).iter().all(|(holders, _)| Some(holders.len() as u64) == wanted)
+            crate::health::copies(self, name).iter().all(|(holders, _)| Some(holders.len() as u64) == wanted)
         });
     }
 
@@ -221,6 +228,21 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let _ = self.launcher(&["down", "--purge"]);
     }
+}
+
+/// Starts two clusters.
+pub fn two_clusters() -> [Cluster; 2] {
+    // Start one pair at a time. Otherwise several tests could each hold one cluster, and deadlock on the permit for the second.
+    static STARTING: Mutex<()> = Mutex::new(());
+    let _starting = STARTING.lock();
+    [(); 2].map(|()| Cluster::start(1, 1))
+}
+
+/// Adds a user with a home directory, and returns the path of its client file.
+pub fn add_user(cluster: &Cluster, name: &str) -> PathBuf {
+    let file = cluster.path().join(format!("{name}.toml"));
+    cluster.run(&["users", "add", name, "--output", file.to_str().unwrap()]).succeeds();
+    file
 }
 
 /// The exit code and the output of a command that has ended.

@@ -1,0 +1,222 @@
+//! Mounts a cluster with the real kernel, and runs scripts in it.
+
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, executable, finish, signal, this_build, wait_until};
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tempfile::TempDir;
+
+/// Ends a test, and says why, if this machine cannot mount or lacks one of these programs.
+#[macro_export]
+macro_rules! needs {
+    ($($program:literal),*) => {
+        if $crate::mount::is_skipped(&[$($program),*]) {
+            return;
+        }
+    };
+}
+
+pub const MIB: usize = 1 << 20;
+
+/// Shell functions: `is TEXT COMMAND...` checks the output of a command, and `fails TEXT COMMAND...` its error.
+/// `soon COMMAND...` waits until a command succeeds.
+const CHECKS: &str = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+is() { local got; got=$("${@:2}"); [[ $got == "$1" ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
+fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
+soon() { local end=$((SECONDS + 20)); until "$@"; do ((SECONDS < end)) || { echo "never: $*" >&2; exit 1; }; sleep 0.1; done; }
+"#;
+
+/// Python functions: `same` compares two values, and `fails` checks the error number of a call. `dfs` runs a command.
+const PYTHON_CHECKS: &str = r#"import errno, fcntl, mmap, os, subprocess, time
+from os import O_APPEND, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY
+from pathlib import Path
+A, B, PREFIX = Path(os.environ["ROOT"]), Path(os.environ["OTHER"]), os.environ["PREFIX"]
+def same(got, expected): assert got == expected, f"{got} instead of {expected}"
+def dfs(*words): subprocess.run([os.environ["DFS"], *words], check=True, stdout=subprocess.DEVNULL)
+def fails(number, call, *arguments):
+    try: call(*arguments)
+    except OSError as error: return same(error.errno, number)
+    raise AssertionError(f"{call} succeeds")
+"#;
+
+/// Adds rows to a database, in 20 transactions.
+pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if not exists t(a integer primary key, b);
+    create index if not exists i on t(b); insert into t(b) values (randomblob(3000)), (randomblob(50));
+    update t set b = randomblob(900) where a % 7 = $n % 7; commit;"; done"#;
+
+/// Returns true, and says why, if this machine cannot mount or lacks one of these programs.
+pub fn is_skipped(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let helper = (!rustix::process::geteuid().is_root()).then_some(&"fusermount3");
+    let missing =
+        programs.iter().chain(helper).find(|name| !std::env::split_paths(&path).any(|it| it.join(name).exists()));
+    match (File::options().read(true).write(true).open("/dev/fuse"), missing) {
+        (Err(error), _) => crate::cluster::skip(format_args!("/dev/fuse: {error}")),
+        (_, Some(program)) => crate::cluster::skip_for_program(format_args!("{program} is not installed")),
+        _ => return false,
+    }
+    true
+}
+
+/// Returns true, and says so, unless the tests run as root.
+pub fn lacks_root() -> bool {
+    let lacks = !rustix::process::geteuid().is_root();
+    lacks.then(|| crate::cluster::skip("this needs root")).is_some()
+}
+
+pub fn is_mounted(path: &Path) -> bool {
+    fs::read_to_string("/proc/self/mounts")
+        .unwrap()
+        .contains(&format!(" {} fuse", path.canonicalize().unwrap().display()))
+}
+
+/// A running `dfs-cli mount`.
+pub struct Mounted {
+    pub process: Child,
+    pub root: PathBuf,
+    pub prefix: String,
+    /// A local directory, which scripts know as `$LOCAL`.
+    pub local: TempDir,
+    pub cluster: Arc<Cluster>,
+}
+
+impl Mounted {
+    /// Mounts a new directory of the shared cluster.
+    pub fn shared() -> Mounted {
+        Mounted::new(Cluster::shared(), &[])
+    }
+
+    /// Mounts a new directory of a cluster.
+    pub fn new(cluster: impl Into<Arc<Cluster>>, options: &[&str]) -> Mounted {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let (cluster, prefix) = (cluster.into(), format!("mount-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+        cluster.run(&["mkdir", "--name", &prefix]).succeeds();
+        Mounted::start(cluster, prefix, options)
+    }
+
+    /// Mounts the same directory as another machine would.
+    pub fn again(&self, options: &[&str]) -> Mounted {
+        Mounted::start(Arc::clone(&self.cluster), self.prefix.clone(), options)
+    }
+
+    pub fn start(cluster: Arc<Cluster>, prefix: String, options: &[&str]) -> Mounted {
+        let local = cluster.scratch();
+        let root = local.path().join("mounted");
+        fs::create_dir(&root).unwrap();
+        let mut command = cluster.command(&["mount"]);
+        if !prefix.is_empty() {
+            command.args(["--prefix", &prefix]);
+        }
+        // Pass `--shared` explicitly, because the default depends on who runs the tests.
+        command.args((!options.contains(&"--personal")).then_some("--shared"));
+        command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
+        let mut mounted = Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
+        wait_until("the cluster is mounted", || {
+            assert_eq!(mounted.process.try_wait().unwrap(), None);
+            mounted.log().contains("mounted on")
+        });
+        mounted
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.local.path().join("log")).unwrap_or_default()
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// Downloads a file without the mount.
+    pub fn stored(&self, name: &str) -> Vec<u8> {
+        self.cluster.get(&format!("{}/{name}", self.prefix))
+    }
+
+    pub fn shell(&self, script: &str) -> Command {
+        let mut command = build("bash");
+        command.arg("-c").arg(format!("{CHECKS}cd \"$ROOT\"\n{script}"));
+        command.env("ROOT", &self.root).env("LOCAL", self.local.path()).env("HOME", self.local.path());
+        command
+            .envs([("DFS", this_build()), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
+            .env("DFS_CLUSTER", self.cluster.path());
+        command
+    }
+
+    /// Runs a script in the mounted directory.
+    #[track_caller]
+    pub fn run(&self, script: &str) {
+        ended(self.shell(script).spawn().unwrap()).succeeds();
+    }
+
+    /// Runs a script in the mounted directory. It knows another mount as `$OTHER`.
+    #[track_caller]
+    pub fn run_with(&self, other: &Mounted, script: &str) {
+        ended(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
+    }
+
+    /// Runs a Python program in the mounted directory. It knows this mount as `A`, and another one as `B`.
+    #[track_caller]
+    pub fn run_python(&self, other: &Mounted, program: &str) {
+        self.run_with(other, &format!("python3 - <<'END'\n{PYTHON_CHECKS}{program}\nEND"));
+    }
+
+    /// Starts a program that writes a file and keeps it open until it is waited for. A file of this process would be stored
+    /// whenever another test starts a program, because the child closes it.
+    pub fn writer(&self, name: &str, bytes: &[u8]) -> Child {
+        // `dd` closes a duplicate of the file at its start. `tee` does not.
+        let script = format!("exec tee {name} >/dev/null");
+        let mut child = self.shell(&script).stdin(Stdio::piped()).spawn().unwrap();
+        child.stdin.as_mut().unwrap().write_all(bytes).unwrap();
+        wait_until("all is written", || {
+            fs::metadata(self.path(name)).is_ok_and(|file| file.len() >= bytes.len() as u64)
+        });
+        child
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        if matches!(self.process.try_wait(), Ok(None)) {
+            signal(&self.process, Signal::TERM);
+            let _ = self.process.wait();
+        }
+        let _ = self.cluster.command(&["umount"]).arg(&self.root).output();
+        self.log().lines().filter(|line| !line.starts_with("mounted on")).for_each(|line| println!("{line}"));
+    }
+}
+
+/// Waits for a script. The timeout is long: on a busy machine, git needs ten minutes for its thousands of requests.
+pub fn ended(child: Child) -> CommandResult {
+    finish(child, 40 * TIMEOUT).into()
+}
+
+/// Prints all that a restore must bring back.
+pub const DESCRIBE: &str = r#"describe() { (cd "$1"; find . -printf '%p %y %m %U:%G %n %l %T@\n' | sort; find . -type f -exec sha256sum {} + | sort; getfacl -nRP . | sort); }
+"#;
+
+/// Returns the number in an environment variable.
+pub fn variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// Calls `round` with a new seed until a chaos tour of the shared cluster ends. The tour takes `MOUNT_MINUTES`.
+pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
+    let cluster = Cluster::shared();
+    let seed = variable("MOUNT_SEED", 1);
+    let duration = format!("{}m", variable("MOUNT_MINUTES", 10));
+
+    let mut command = executable();
+    command.args(["chaos", "tour", "--seed", &seed.to_string(), "--for", &duration]);
+    let mut tour = command.arg("--dir").arg(cluster.path()).stderr(std::io::stderr()).spawn().unwrap();
+
+    let mut rounds = 0;
+    while tour.try_wait().unwrap().is_none() {
+        round(seed + rounds);
+        rounds += 1;
+    }
+
+    println!("{}{rounds} rounds of all tests", ended(tour).succeeds().stdout);
+}

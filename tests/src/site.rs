@@ -1,0 +1,239 @@
+//! Starts clusters that machines join by invitation. Each machine is a directory and a loopback address.
+
+mod credentials;
+mod hosts;
+pub mod stored;
+
+use crate::cluster::{ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until};
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::sync::atomic::{AtomicU8, Ordering};
+use tempfile::TempDir;
+
+/// Some machines, numbered from 1. Commands run in one directory, which is also the home of the administrator.
+pub struct Site {
+    directory: TempDir,
+    /// The first three parts of the addresses.
+    pub network: String,
+    /// The running service of each machine.
+    pub services: Mutex<BTreeMap<u8, Child>>,
+    _permit: ClusterPermit,
+}
+
+impl Site {
+    #[allow(clippy::new_without_default, reason = "this waits for a permit")]
+    pub fn new() -> Site {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let network = format!("127.{}.{}", 1 + std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
+        Site {
+            _permit: ClusterPermit::acquire(),
+            directory: TempDir::new().unwrap(),
+            network,
+            services: Mutex::default(),
+        }
+    }
+
+    /// Returns a cluster of machine 1 with these disks. It notices failures within seconds.
+    pub fn founded(disks: &str) -> Site {
+        let site = Site::new();
+        site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
+        site.start(1);
+        site.until_reachable(1);
+        site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
+            .succeeds();
+        site
+    }
+
+    /// Returns a cluster of three machines, each with a metadata node and a disk.
+    pub fn of_three() -> Site {
+        let site = Site::founded("a1");
+        let invitation = site.invite("metadata --uses 2");
+        for machine in [2, 3] {
+            site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
+            site.start(machine);
+        }
+        site.until_whole(3, 3);
+        site
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().canonicalize().unwrap().join(name)
+    }
+
+    pub fn address(&self, machine: u8) -> String {
+        format!("{}.{machine}", self.network)
+    }
+
+    /// Returns the options that give a machine its address and its name.
+    pub fn host(&self, machine: u8) -> String {
+        format!("--address {} --name m{machine}", self.address(machine))
+    }
+
+    pub fn command(&self, machine: u8, line: &str) -> Command {
+        self.command_of(executable(), machine, line)
+    }
+
+    /// Like [`Site::command`], with another build.
+    pub fn command_of(&self, mut command: Command, machine: u8, line: &str) -> Command {
+        command.args(line.split_whitespace()).current_dir(self.path("")).env("HOME", self.path("home"));
+        command
+            .env("DFS_MACHINE", self.path(&format!("m{machine}")))
+            .env_remove("XDG_CONFIG_HOME")
+            .env_remove("XDG_STATE_HOME");
+        command
+    }
+
+    pub fn run(&self, machine: u8, line: &str) -> CommandResult {
+        CommandResult::run(self.command(machine, line))
+    }
+
+    /// Runs a command on a machine without nodes.
+    pub fn admin(&self, line: &str) -> CommandResult {
+        self.run(0, line)
+    }
+
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.admin(&format!("{line} --json")).stdout).unwrap_or_default()
+    }
+
+    pub fn invite(&self, terms: &str) -> String {
+        self.admin(&format!("invite {terms}")).succeeds().stdout.trim().to_owned()
+    }
+
+    pub fn join(&self, machine: u8, invitation: &str, options: &str) -> CommandResult {
+        self.run(machine, &format!("join {invitation} {} {options}", self.host(machine)))
+    }
+
+    /// Starts the service of a machine.
+    pub fn start(&self, machine: u8) {
+        self.start_as(machine, self.command(machine, "serve"));
+    }
+
+    pub fn start_as(&self, machine: u8, command: Command) {
+        // The default is a share of the file system, which this machine may not have free.
+        let settings = self.path(&format!("m{machine}/machine.toml"));
+        let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
+        table["settings"]["storage"] = toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
+        table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
+        // As in `executable`, whose variable the service does not pass on.
+        for role in ["storage", "metadata"] {
+            table["settings"][role].as_table_mut().unwrap().insert("max_udp_payload_bytes".to_owned(), 1472.into());
+        }
+        fs::write(settings, table.to_string()).unwrap();
+        self.spawn(machine, command);
+    }
+
+    /// Starts the service with the settings that `machine.toml` has.
+    pub fn start_unchanged(&self, machine: u8) {
+        self.spawn(machine, self.command(machine, "serve"));
+    }
+
+    fn spawn(&self, machine: u8, mut command: Command) {
+        let log = File::options().append(true).create(true).open(self.path(&format!("m{machine}.log"))).unwrap();
+        assert!(self.services.lock().insert(machine, command.stderr(log).spawn().unwrap()).is_none());
+    }
+
+    /// Stops the service of a machine, and returns its exit code.
+    pub fn stop(&self, machine: u8) -> Option<i32> {
+        let service = self.services.lock().remove(&machine).unwrap();
+        signal(&service, Signal::TERM);
+        finish(service, TIMEOUT).status.code()
+    }
+
+    pub fn log(&self, machine: u8) -> String {
+        fs::read_to_string(self.path(&format!("m{machine}.log"))).unwrap_or_default()
+    }
+
+    /// Returns the state of each storage node.
+    pub fn states(&self) -> BTreeMap<String, String> {
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        let nodes = self.json("nodes")["storage"].as_array().cloned().unwrap_or_default();
+        nodes.iter().map(|node| (text(&node["name"]), text(&node["state"]))).collect()
+    }
+
+    /// Waits until the cluster responds to a machine. A start can take longer than a command waits for a connection.
+    pub fn until_reachable(&self, machine: u8) {
+        wait_until("the cluster responds", || self.run(machine, "disks list").code == 0);
+    }
+
+    pub fn until_state(&self, node: &str, state: &str) {
+        wait_until(&format!("{node} is {state}"), || self.states().get(node).is_some_and(|found| found == state));
+    }
+
+    /// Waits until the cluster has this many working metadata and storage nodes, and no others.
+    pub fn until_whole(&self, metadata: usize, storage: usize) {
+        wait_until("all nodes work", || {
+            let (members, states) = (self.json("nodes")["metadata"].as_array().map_or(0, Vec::len), self.states());
+            let are_alive = states.len() == storage && states.values().all(|state| state == "alive");
+            are_alive && members == metadata && !self.problems().iter().any(|kind| kind == "metadata_nodes_degraded")
+        });
+    }
+
+    /// Returns the kinds of the problems that `status` lists.
+    pub fn problems(&self) -> Vec<String> {
+        let problems = self.json("status")["problems"].as_array().cloned().unwrap_or_default();
+        problems.iter().map(|problem| problem["kind"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Uploads the file `file-SEED`.
+    pub fn put(&self, seed: u64) {
+        fs::write(self.path("source"), bytes(1_500_000, seed)).unwrap();
+        self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB")).succeeds();
+    }
+
+    /// Checks what [`Site::put`] has uploaded.
+    pub fn check(&self, seed: u64) {
+        let _ = fs::remove_file(self.path("copy"));
+        self.admin(&format!("download --name file-{seed} --out copy")).succeeds();
+        assert!(fs::read(self.path("copy")).unwrap() == bytes(1_500_000, seed));
+    }
+
+    /// Lets `machine` mirror a directory of `source` under the same name.
+    pub fn follow(&self, machine: u8, source: &Site, directory: &str) {
+        let invitation = source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;
+        self.run(machine, &format!("mirror add {directory} --from {invitation} --every 1s")).succeeds();
+    }
+
+    /// Waits until the last snapshot of a mirror has a file with this text.
+    pub fn until_mirrored(&self, directory: &str, name: &str, text: &str) {
+        let read = format!("cat {directory}/.snapshots/latest/{name}");
+        wait_until("the mirror has the file", || self.admin(&read).stdout == text);
+    }
+
+    /// Waits until all chunks have all their copies, in the right places.
+    pub fn until_repaired(&self) {
+        wait_until("fsck succeeds", || self.admin("fsck").code == 0);
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for (machine, mut service) in std::mem::take(self.services.get_mut()) {
+            // The nodes end with it.
+            let _ = service.kill().and_then(|()| service.wait());
+            if std::thread::panicking() {
+                eprintln!("the log of machine {machine}:\n{}", self.log(machine));
+            }
+        }
+    }
+}
+
+/// Returns the process of a storage node.
+pub fn process(site: &Site, machine: u8, node: u64) -> Pid {
+    process_of(site, machine, "storage", node)
+}
+
+pub fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
+    let directory = site.path(&format!("m{machine}"));
+    let wanted = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
+    let is_it = |entry: &fs::DirEntry| {
+        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| wanted.iter().all(|part| line.contains(part)))
+    };
+    let found = fs::read_dir("/proc").unwrap().flatten().find(is_it).expect("the node runs");
+    Pid::from_raw(found.file_name().to_str().unwrap().parse().unwrap()).unwrap()
+}

@@ -1,0 +1,45 @@
+//! Creates, lists and recovers a site's credentials.
+
+use super::Site;
+use crate::cluster::{CommandResult, wait_until};
+use serde_json::Value;
+use std::fs;
+
+impl Site {
+    /// Runs a command with the client file `NAME.toml`.
+    pub fn as_user(&self, name: &str, line: &str) -> CommandResult {
+        self.admin(&format!("{line} --cluster {name}.toml"))
+    }
+
+    /// Adds the administrator `name`. The invitation comes from the client file `by`, or else from the first administrator.
+    pub fn add_admin(&self, name: &str, by: Option<&str>) {
+        let invite = format!("invite admin {name}");
+        let invitation = by.map_or_else(|| self.admin(&invite), |by| self.as_user(by, &invite)).succeeds().stdout;
+        self.admin(&format!("join {invitation} --client-file {name}.toml")).succeeds();
+    }
+
+    /// Creates an access key for `alice`, and returns its id.
+    pub fn access_key(&self, by: &str) -> String {
+        let created = self.as_user(by, "s3 key create --user alice --json").succeeds().stdout;
+        serde_json::from_str::<Value>(&created).unwrap()["access_key_id"].as_str().unwrap().to_owned()
+    }
+
+    /// Returns the lines of `certs list --json`.
+    pub fn credentials(&self, by: &str) -> Vec<Value> {
+        let listed = self.as_user(by, "certs list --json").succeeds().stdout;
+        listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Waits until the storage node in the directory `disk` has saved a revocation list with this text.
+    pub fn until_saved(&self, disk: &str, text: &str) {
+        let has_text = |list: Vec<u8>| list.windows(text.len()).any(|part| part == text.as_bytes());
+        wait_until("the list is saved", || fs::read(self.path(disk).join("revocations")).is_ok_and(has_text));
+    }
+
+    /// Loses the metadata of machine 1, and recovers the backup `saved`. The new administrator has the client file `rescuer.toml`.
+    pub fn recover(&self) {
+        self.stop(1);
+        fs::remove_dir_all(self.path("m1/metadata-1")).unwrap();
+        self.run(1, "meta recover --from saved --recovery-key recovery.key --client-file rescuer.toml").succeeds();
+    }
+}

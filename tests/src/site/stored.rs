@@ -1,0 +1,87 @@
+//! Extracts and uses the stored cluster of a release.
+
+use super::Site;
+use crate::cluster::{CommandResult, wait_until};
+use crate::s3::{Request, key_in};
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// The addresses in the stored data begin with this. No other site has them.
+pub const RECORDED_NETWORK: &str = "127.251.0";
+
+/// The only machine of that cluster.
+pub const OTHER_MACHINE: u8 = 5;
+
+pub fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
+}
+
+impl Site {
+    pub fn tar(&self, archive: &Path, arguments: &str) {
+        let mut command = Command::new("tar");
+        command.arg("--file").arg(archive).args(arguments.split_whitespace()).current_dir(self.path(""));
+        CommandResult::run(command).succeeds();
+    }
+
+    /// Returns those of these machines that the site has.
+    pub fn present(&self, machines: impl IntoIterator<Item = u8>) -> Vec<u8> {
+        machines.into_iter().filter(|machine| self.path(&format!("m{machine}")).exists()).collect()
+    }
+
+    pub fn replace_in_machine_files(&self, old: &str, new: &str) {
+        for machine in self.present(1..=OTHER_MACHINE) {
+            let path = self.path(&format!("m{machine}/machine.toml"));
+            fs::write(&path, fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
+        }
+    }
+
+    /// Returns a stopped copy of a stored cluster, with its own addresses and new certificates.
+    pub fn extracted(archive: &Path) -> Site {
+        let site = Site::new();
+        site.tar(archive, "--extract --gzip --touch --no-same-owner");
+        site.replace_in_machine_files(RECORDED_NETWORK, &site.network);
+        for machine in site.present(1..=OTHER_MACHINE) {
+            site.run(machine, "certs renew --recovery-key recovery.key").succeeds();
+        }
+        site
+    }
+
+    /// Replaces the administrator, whose certificate may have expired. `machine` has a metadata node.
+    pub fn add_successor(&self, machine: u8) {
+        let admin = format!("certs admin successor --metadata {}:7001", self.address(machine));
+        wait_until("the cluster has a new administrator", || self.admin(&admin).code == 0);
+    }
+
+    pub fn gateway_address(&self) -> String {
+        format!("{}:7900", self.address(3))
+    }
+
+    pub fn start_gateway(&self) {
+        self.start(3);
+        wait_until("the gateway serves", || self.log(3).contains("serving S3"));
+    }
+
+    /// Returns a request with the stored access key.
+    pub fn s3(&self, method: &str, target: &str) -> Request {
+        let key = key_in(&read_json(&self.path("access-key.json")));
+        Request::new(&self.gateway_address(), key.as_ref(), method, target)
+    }
+
+    /// Returns all JSON values that a command prints, as an array.
+    pub fn json_lines(&self, line: &str) -> Value {
+        let output = self.admin(&format!("{line} --json")).succeeds().stdout;
+        serde_json::Deserializer::from_str(&output).into_iter::<Value>().map(Result::unwrap).collect()
+    }
+
+    pub fn store(&self, command: &str, name: &str, bytes: &[u8]) {
+        fs::write(self.path("source"), bytes).unwrap();
+        self.admin(&format!("{command} source {name}")).succeeds();
+    }
+
+    #[track_caller]
+    pub fn assert_content(&self, name: &str, bytes: &[u8]) {
+        assert!(self.admin(&format!("cat {name}")).succeeds().stdout.as_bytes() == bytes, "{name} differs");
+    }
+}

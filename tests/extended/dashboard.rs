@@ -1,0 +1,35 @@
+//! Tests the dashboard in a browser.
+
+mod browser;
+
+use browser::Browser;
+use dfs_tests::dashboard::Dashboard;
+use dfs_tests::health::start_cluster;
+
+#[test]
+fn an_open_page_shows_the_death_and_the_return_of_a_node() {
+    let Some(mut browser) = Browser::start() else {
+        dfs_tests::cluster::skip_for_program("it needs `chromium` on PATH");
+        return;
+    };
+    let cluster = start_cluster(1, 3);
+    cluster.put_replicated("<img src=x onerror=alert(1)>", b"content");
+    let dashboard = Dashboard::start(&cluster);
+    browser.open(&dashboard.link);
+    let verdict = |word: &str| format!("document.querySelector('#verdict')?.innerText == '{word}'");
+    browser.wait_for(&verdict("Healthy"));
+    browser.wait_for("getComputedStyle(document.querySelector('.tiles')).display == 'grid'");
+    // A reload would lose both the variable and the focus.
+    browser.wait_for("window.link = document.querySelector('.tabs [href=files]'), link.focus(), true");
+
+    cluster.launcher(&["kill", "storage-2"]).succeeds();
+    browser.wait_for(&format!("{} && document.body.innerText.includes('storage-2 is dead')", verdict("Degraded")));
+    cluster.launcher(&["restart", "storage-2"]).succeeds();
+    browser.wait_for(&verdict("Healthy"));
+    browser.wait_for("document.activeElement == window.link");
+
+    browser.wait_for("link.click(), true");
+    browser.wait_for("document.querySelector('.entry')?.innerText == '<img src=x onerror=alert(1)>'");
+    drop(dashboard);
+    browser.wait_for("document.body.innerText.includes('The dashboard does not respond')");
+}

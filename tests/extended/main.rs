@@ -1,0 +1,38 @@
+//! Tests faults, edge cases and limits, with real processes, disks and sockets.
+//!
+//! Run these tests with `cargo test --workspace --test extended`. The target `integration` has the main job of every feature.
+//!
+//! `docs/PROMISES.md` lists the promises to users. Doc comments name them by number, such as A15.
+
+mod chaos;
+mod dashboard;
+mod disks;
+mod downloads;
+mod failures;
+mod files;
+mod habits;
+mod health;
+mod heartbeats;
+mod limits;
+mod machines;
+mod members;
+mod metadata;
+mod metrics;
+mod mirror;
+mod mount;
+mod names;
+mod operation;
+mod permissions;
+mod recovery;
+mod repair;
+mod retiring;
+mod rights;
+mod s3;
+mod security;
+mod slow;
+mod status;
+mod stopping;
+mod sync;
+mod upgrade;
+mod uploads;
+mod verify;

@@ -1,0 +1,26 @@
+//! Promises 102 to 106 and 111: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+
+mod buckets;
+mod certificates;
+mod commands;
+mod copying;
+mod costs;
+mod csi;
+mod doors;
+mod faults;
+mod identity;
+mod locks;
+mod matrix;
+mod model;
+mod names;
+mod ordering;
+mod people;
+mod programs;
+mod quotas;
+mod random_writes;
+mod renames;
+mod rights;
+mod semantics;
+mod sharing;
+mod snapshots;
+mod write_back;

@@ -1,0 +1,46 @@
+//! `mount`, `umount` and `mount.dfs`.
+
+use dfs_tests::cluster::signal;
+use dfs_tests::mount::{Mounted, ended, is_mounted};
+use dfs_tests::needs;
+use rustix::process::Signal;
+
+#[test]
+fn ctrl_c_stores_open_files_and_unmounts() {
+    needs!();
+    let mut mount = Mounted::shared();
+    let writer = mount.writer("f", b"content");
+    signal(&mount.process, Signal::INT);
+    assert!(mount.process.wait().unwrap().success() && !is_mounted(&mount.root));
+    assert_eq!(mount.stored("f"), b"content");
+    ended(writer);
+}
+
+#[test]
+fn sync_does_not_delete_its_source_through_a_mount() {
+    needs!();
+    Mounted::shared().run(
+        r#"mkdir -p a/b; echo content >a/b/f; cd; ln -s mounted/a link
+        overlap() { fails 'overlap, because the cluster is mounted there' $DFS sync --delete "$@"; }
+        overlap dfs:$PREFIX/a/b mounted/a; overlap link/b dfs:$PREFIX/a; overlap dfs:$PREFIX/a link/new/deeper
+        overlap . dfs:$PREFIX/copy; $DFS sync . dfs:$PREFIX/copy --exclude /mounted/; $DFS sync link dfs:$PREFIX/ab
+        is content $DFS cat $PREFIX/a/b/f; is content $DFS cat $PREFIX/ab/b/f
+
+        mkdir 'a b'; touch 'a b/local'; trap "$DFS umount 'a b'" EXIT
+        is 'the files in a b are hidden until it is unmounted' eval "$DFS mount -d dfs:$PREFIX/a 'a b' --log log 2>&1"
+        overlap dfs:$PREFIX/a/b 'a b'"#,
+    );
+}
+
+#[test]
+fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
+    needs!();
+    Mounted::shared().run(
+        r#"echo content >f; cd; mkdir 'a b'; ln -s $DFS mount.dfs
+        fails 'unknown option fast' ./mount.dfs $DFS_CLUSTER 'a b' -o fast
+        fails 'no such directory in the cluster' $DFS mount -d 'a b' --prefix missing
+        fails 'cannot mount on missing' $DFS mount missing; fails 'no cluster is mounted' $DFS umount 'a b'
+        ./mount.dfs $DFS_CLUSTER/client.toml 'a b' -n -o ro,_netdev,timeout=1m; trap "$DFS umount 'a b'" EXIT
+        is content cat "a b/$PREFIX/f"; fails Read-only mkdir 'a b/d'"#,
+    );
+}

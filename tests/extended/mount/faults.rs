@@ -1,0 +1,89 @@
+//! Promise 105: what programs notice of faults.
+
+use super::{locks, model, programs, sharing};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal};
+use dfs_tests::mount::{INSERTS, MIB, Mounted, ended, repeat_during_a_chaos_tour};
+use dfs_tests::needs;
+use rustix::process::Signal;
+use std::io::Write;
+
+#[test]
+fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
+    needs!("sqlite3");
+    let mount = Mounted::new(Cluster::start(3, 3), &[]);
+    let (content, leader) = (bytes(9 * MIB, 1), mount.cluster.leader());
+    let mut writer = mount.writer("large", &content);
+    let kill = |node| format!(r#"echo ".system $DFS cluster kill {node} --dir $DFS_CLUSTER &""#);
+    let (first, second) = (kill("storage-2"), kill(&leader));
+    mount.run(&format!("{{ {INSERTS}; {first}; {INSERTS}; {second}; {INSERTS}; }} | sqlite3 -bail db"));
+    writer.stdin.as_mut().unwrap().write_all(&content).unwrap();
+    ended(writer).succeeds();
+    assert_ne!(mount.cluster.leader(), leader);
+    assert!(mount.stored("large") == content.repeat(2));
+    mount.again(&[]).run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
+}
+
+#[test]
+fn without_a_quorum_programs_wait_and_can_be_interrupted() {
+    needs!();
+    let patient = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
+    let hasty = patient.again(&["--timeout", "15s"]);
+    let (mut kept, mut late) = (patient.writer("kept", b"con"), hasty.writer("late", b"con"));
+    let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient.cluster.launcher(&[verb, node]));
+    control("kill");
+    [&mut kept, &mut late].into_iter().for_each(|writer| writer.stdin.take().unwrap().write_all(b"tent").unwrap());
+    let waiting = patient.shell("exec cat missing").spawn().unwrap();
+    ended(late).fails(1, "Input/output error");
+    signal(&waiting, Signal::TERM);
+    assert_eq!((CommandResult::wait(waiting).code, kept.try_wait().unwrap()), (-1, None));
+    control("restart");
+    ended(kept).succeeds();
+    assert_eq!(patient.stored("kept"), b"content");
+    patient.run("soon grep -qs content late");
+}
+
+#[test]
+fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
+    needs!();
+    let mut mount = Mounted::shared();
+    let writer = mount.writer("f", b"synced");
+    mount.run("sync f");
+    mount.process.kill().and_then(|()| mount.process.wait()).unwrap();
+    ended(writer).fails(1, "not connected");
+    let mut command = mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
+    command.arg(&mount.root);
+    CommandResult::run(command).succeeds();
+    mount.run("is synced cat f");
+}
+
+#[test]
+#[ignore = "takes MOUNT_MINUTES, ten by default, and breaks the cluster that other tests share"]
+fn everything_works_during_a_chaos_tour() {
+    needs!();
+    let tests = [
+        programs::tar_extracts_an_archive,
+        programs::git_keeps_a_repository,
+        programs::a_second_rsync_transfers_nothing,
+        locks::two_sqlite_writers_keep_every_row,
+        locks::two_mounts_commit_to_one_git_repository,
+        locks::a_counter_is_exact_under_a_lock_file_and_under_flock,
+        sharing::others_see_a_new_content_grow_in_place,
+        sharing::two_mounts_that_append_lose_nothing,
+    ];
+
+    repeat_during_a_chaos_tour(|seed| {
+        tests.iter().for_each(|test| test());
+        model::compare(seed, 10_000);
+    });
+}
+
+#[test]
+fn df_never_shows_a_full_cluster_during_an_election() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(3, 3), &[]);
+    let leader = mount.cluster.leader();
+    mount.run(&format!(
+        r#"has_room() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
+        soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#
+    ));
+}

@@ -1,0 +1,130 @@
+//! Promise 114: locks and lock files exclude all machines, and a program that has lost a lock changes nothing.
+
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::needs;
+
+/// Runs a script in two mounts at once. It knows which one it is as `$ME`.
+fn run_in_both(mounts: [&Mounted; 2], script: &str) {
+    let running = [0, 1].map(|me| mounts[me].shell(&format!("ME={me}; {script}")).spawn().unwrap());
+    running.into_iter().for_each(|child| drop(ended(child).succeeds()));
+}
+
+#[test]
+pub fn a_counter_is_exact_under_a_lock_file_and_under_flock() {
+    needs!("flock");
+    let first = Mounted::shared();
+    let second = first.again(&[]);
+    first.run("echo 0 | tee a >b");
+    let script = r#"for _ in {1..25}; do
+            until (set -C; : >lock) 2>/dev/null; do :; done; n=$(<a); echo $((n + 1)) >a; rm lock
+            flock l sh -c 'n=$(cat b); echo $((n + 1)) >b'
+        done"#;
+    run_in_both([&first, &second], script);
+    assert_eq!([first.stored("a"), first.stored("b")], [b"50\n"; 2]);
+}
+
+#[test]
+pub fn two_sqlite_writers_keep_every_row() {
+    needs!("sqlite3");
+    let first = Mounted::shared();
+    let second = first.again(&[]);
+    first.run("sqlite3 db 'create table t(who, n, b); create index i on t(b)'");
+    let script = r#"for n in {1..15}; do echo "insert into t values ($ME, $n, randomblob(2000));"; done |
+        sqlite3 -bail -cmd '.timeout 300000' db"#;
+    run_in_both([&first, &second], script);
+    second
+        .run("is $'ok\\n30' sqlite3 db 'pragma integrity_check; select count(*) from (select distinct who, n from t)'");
+}
+
+#[test]
+pub fn two_mounts_commit_to_one_git_repository() {
+    needs!("git");
+    let first = Mounted::shared();
+    let second = first.again(&[]);
+    first.run("git init -q --template= -b main; git config user.name test; git config user.email test@example.org");
+    // Git fails if the other one has its lock file, or has moved the branch. `git commit` is not used: it reads the index before it
+    // locks it, and so can undo a concurrent `git add` on any file system.
+    let script = r#"retry() { for _ in {1..500}; do "$@" && return; sleep 0.0$RANDOM; done; false; }
+        commit() { old=$(git rev-parse -q --verify HEAD) || old=; tree=$(git write-tree) &&
+            git update-ref HEAD $(git commit-tree -m $1 ${old:+-p $old} $tree) "$old"; }
+        for name in $ME-{1..3}; do echo $name >$name; retry git add $name; retry commit $name; done"#;
+    run_in_both([&first, &second], script);
+    second.run("git fsck --full --strict; is '' git status --short; is 6 eval 'git ls-tree HEAD | wc -l'");
+}
+
+#[test]
+fn a_mount_that_is_paused_or_killed_loses_its_locks() {
+    needs!("flock");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    let (second, process) = (first.again(&[]), first.process.id());
+    let script = format!(
+        r#""$DFS" settings set session_lease_ms=5s; echo old | tee data journal; mkfifo $LOCAL/go
+        trap 'kill -CONT {process}' EXIT
+        (exec 9>l; flock 9; : >$LOCAL/locked; read -r _ <$LOCAL/go
+            fails Input/output rm journal; fails Input/output mv data journal; fails Input/output bash -c 'echo late >>data'
+            exec 9>&-; soon rm journal) &
+        holder=$!; soon test -e $LOCAL/locked; cd $OTHER; kill -STOP {process}
+        flock l sh -c 'echo new >data'; kill -CONT {process}
+        flock $ROOT/l tee $ROOT/other <<<other; echo >$LOCAL/go; wait $holder
+        is $'new\nother' cat data other; soon eval '"$DFS" events | grep "session 1 .* has expired"'
+        exec 8>$ROOT/l; flock 8; id=$("$DFS" locks | awk '/exclusive/ {{ print $1 }}'); "$DFS" locks --end $id --yes
+        flock -n l true 8>&-; fails Input/output touch $ROOT/late; exec 8>&-
+        exec 8>$ROOT/l; flock 8; kill -KILL {process}; trap - EXIT; flock l true 8>&-"#
+    );
+    first.run_with(&second, &script);
+}
+
+#[test]
+fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
+    needs!("flock");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    let (second, process) = (first.again(&[]), first.process.id());
+    let script = format!(
+        r#""$DFS" settings set session_lease_ms=5s; trap 'kill -CONT {process}' EXIT; cd $LOCAL
+        expire() {{ kill -STOP {process}; soon eval '[[ $("$DFS" locks) != *exclusive* ]]'; }}
+        mkfifo go
+        (exec 8>$ROOT/disk; flock 8; printf one >&8; : >locked; read -r _ <go; printf two >&8; sync $ROOT/disk; : >stored
+            read -r _ <go; fails Input/output bash -c 'echo three >&8 && sync $ROOT/disk') &
+        holder=$!; soon test -e locked; expire; kill -CONT {process}; echo >go; soon test -e stored
+        is onetwo cat $OTHER/disk; fails '' flock -n $OTHER/disk true; [[ $("$DFS" events) == *'got its locks back'* ]]
+        expire; fails 'can no longer return' "$DFS" locks --end 1 --yes; kill -CONT {process}; echo >go; wait $holder
+        is onetwo cat $OTHER/disk"#
+    );
+    first.run_with(&second, &script);
+}
+
+#[test]
+fn a_lock_is_lost_also_if_its_program_locks_again_or_unlocks_before_the_mount_knows() {
+    needs!("python3");
+    let script = r#"echo old >f; python3 - <<'END'
+import errno, json, os, subprocess
+from fcntl import *
+def dfs(*arguments): return subprocess.check_output([os.environ['DFS'], *arguments])
+def fails(call, *arguments):
+    try: call(*arguments)
+    except OSError as error: return error.errno == errno.EIO
+for lock in [flock, lockf]:
+    for unlocks in [True, False]:
+        if not os.fork():
+            file = os.open('f', os.O_RDWR); lock(file, LOCK_EX)
+            dfs('locks', '--yes', '--end', str(json.loads(dfs('locks', '--json').splitlines()[-1])['session']))
+            assert lock(file, LOCK_UN) is None if unlocks else fails(lock, file, LOCK_EX)
+            os._exit(not (fails(os.write, file, b'new') and fails(os.unlink, 'f')))
+        assert os.wait()[1] == 0, (lock, unlocks)
+END
+        is old cat f"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}
+
+#[test]
+fn an_unlinked_file_is_held_while_it_is_open() {
+    needs!();
+    let mount = Mounted::shared();
+    let script = r#"echo kept >f; exec 9<f; rm $OTHER/f
+        is_held() { [[ $("$DFS" locks) == *" $PREFIX/f (deleted)"* ]]; }
+        is_free() { ! is_held; }
+        (soon is_held) || soon is_held
+        is kept cat <&9; exec 9<&-; soon is_free"#;
+    mount.run_with(&mount.again(&[]), script);
+}

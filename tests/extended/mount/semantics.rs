@@ -1,0 +1,29 @@
+//! Promise 103: what programs do with files.
+
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::Mounted;
+use dfs_tests::needs;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+#[test]
+fn the_root_of_the_cluster_keeps_its_attributes() {
+    needs!();
+    let first = Mounted::start(Cluster::start(1, 1).into(), String::new(), &[]);
+    let owner = r#"owner=$([[ $UID = 0 ]] && echo 12:34 || echo $UID:$(id -g))"#;
+    first.run(&format!("{owner}; mkdir d; chown $owner .; chmod 1777 .; touch -d @1000 ."));
+    setxattr(&first.root, "user.a", b"1", XattrFlags::empty()).unwrap();
+    let second = first.again(&[]);
+    second.run(&format!(r#"{owner}; is "1777 $owner 1000 3" stat -c '%a %u:%g %Y %h' ."#));
+    assert_eq!(getxattr(&second.root, "user.a", &mut [0_u8; 1]), Ok(1));
+}
+
+#[test]
+fn a_directory_of_several_pages_is_listed_and_removed() {
+    needs!();
+    let mount = Mounted::shared();
+    mount.run("mkdir d; cd d; seq 1200 | xargs -P 8 -n 150 touch");
+    let writer = mount.writer("d/1201", b"not stored yet");
+    mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");
+    dfs_tests::mount::ended(writer).succeeds();
+    mount.run("is '' ls");
+}

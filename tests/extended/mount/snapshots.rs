@@ -1,0 +1,134 @@
+//! Promises 200 to 202: taking and restoring snapshots of files that programs write through a mount.
+
+use dfs_tests::cluster::Cluster;
+use dfs_tests::mount::{DESCRIBE, Mounted};
+use dfs_tests::needs;
+use dfs_tests::s3::S3;
+use std::sync::Arc;
+
+#[test]
+fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
+    needs!();
+    let script = r#"mkdir -p t/p t/q; echo old > t/q/first; ln t/q/first t/p/a; ln t/q/first t/p/b; ln t/q/first t/single
+        $DFS snapshot create $PREFIX/t s; echo new > t/q/first
+        $DFS snapshot restore $PREFIX/t s single --yes; $DFS snapshot restore $PREFIX/t s p --yes
+        for name in single p/a p/b; do is old $DFS cat $PREFIX/t/$name; done; is new $DFS cat $PREFIX/t/q/first
+        soon grep -q old t/p/a; soon test t/p/a -ef t/p/b
+        mkdir t/gone; chmod 700 t/gone; $DFS snapshot create $PREFIX/t later; $DFS rm -r -y $PREFIX/t/gone; $DFS mv $PREFIX/t $PREFIX/moved
+        $DFS undelete -r $PREFIX/t/gone; is old $DFS cat $PREFIX/moved/.snapshots/s/p/a"#;
+    Mounted::shared().run(script);
+}
+
+#[test]
+fn a_restored_file_does_not_stay_a_hard_link_of_the_one_that_had_replaced_it() {
+    needs!();
+    let script = r#"mkdir t; : > t/empty; echo old > t/b; ln t/b t/c; $DFS snapshot create $PREFIX/t s
+        rm t/c; : > t/b; mv t/b t/empty; $DFS snapshot restore $PREFIX/t s --yes
+        is '' $DFS cat $PREFIX/t/empty; is old $DFS cat $PREFIX/t/c; soon test t/b -ef t/c; soon test ! t/b -ef t/empty"#;
+    Mounted::shared().run(script);
+}
+
+#[test]
+fn commands_that_read_files_read_snapshots() {
+    needs!("setfacl", "getfacl");
+    let script = r#"mkdir -p t/d; echo old > t/d/a; ln t/d/a t/b; head -c 5000000 /dev/urandom > t/big; printf edit | dd of=t/big seek=9 bs=1 conv=notrunc
+        cp -a t $LOCAL/t; describe t > $LOCAL/before; $DFS snapshot create $PREFIX/t s; echo new | tee t/d/a t/big; S=$PREFIX/t/.snapshots
+        is s/ $DFS ls $S; is $'b\nbig\nd/' $DFS ls $S/s; is old $DFS cat $S/s/d/a; $DFS stat $S/s/big; [[ $($DFS ls -a $PREFIX/t 2>&1) != *.snapshots* ]]
+        $DFS get -r $S/s $LOCAL/got; $DFS sync dfs:$S/s $LOCAL/synced; diff -r $LOCAL/t $LOCAL/got; diff -r $LOCAL/t $LOCAL/synced
+        $DFS cp -r $S/s $PREFIX/copied; $DFS sync dfs:$S/s dfs:$PREFIX/synced; diff -r $LOCAL/t copied; diff -r $LOCAL/t synced
+        $DFS snapshot restore $PREFIX/t s --to $PREFIX/beside; describe beside | diff $LOCAL/before -; is new cat t/d/a
+        fails 'no snapshot with this name' $DFS snapshot restore $PREFIX/t none --yes; fails 'already has' $DFS snapshot create $PREFIX/t s
+        fails Read-only mkdir t/.snapshots/new; fails cross-device ln t/b outside; [[ $($DFS verify $PREFIX/t) == *'2 files in snapshots'* ]]
+        ln copied/b linked; fails $PREFIX/copied/b $DFS snapshot create $PREFIX/copied s
+        $DFS snapshot hold $PREFIX/t s; fails held $DFS snapshot delete $PREFIX/t s; $DFS snapshot release $PREFIX/t s
+        rm -r t/*; fails busy rmdir t; $DFS snapshot delete $PREFIX/t s; rmdir t"#;
+    Mounted::shared().run(&format!("{DESCRIBE}{script}"));
+}
+
+#[test]
+fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_versions() {
+    needs!();
+    let s3 = S3::start(1, 1, 1);
+    let mounted = Mounted::start(Arc::clone(&s3.cluster), s3.bucket("kept"), &[]);
+    s3.put("/kept?versioning")
+        .body("<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
+        .send()
+        .succeeds();
+    let etag = s3
+        .put("/kept/a")
+        .header("x-amz-meta-colour", "red")
+        .body("old")
+        .send()
+        .succeeds()
+        .header("etag")
+        .map(str::to_owned);
+    mounted.run(
+        r#"$DFS snapshot schedule kept --daily 2; has_one() { [[ $($DFS ls kept/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one
+        name=$($DFS ls kept/.snapshots); [[ $($DFS snapshot list kept/a) == *'schedule: 2 daily'* ]]
+        echo new > a; echo more > b; $DFS snapshot restore kept ${name%/} --yes"#,
+    );
+    let restored = s3.get("/kept/a").send();
+    assert_eq!(
+        (restored.text().as_str(), restored.header("etag"), restored.header("x-amz-meta-colour")),
+        ("old", etag.as_deref(), Some("red"))
+    );
+    assert_eq!(s3.get("/kept?versions").send().values("Key"), ["a", "a", "a", "b", "b"]);
+    s3.put("/kept/.snapshots/x").body("x").send().fails(403, "AccessDenied");
+}
+
+#[test]
+fn why_and_replication_reach_what_snapshots_keep() {
+    needs!();
+    let script = r#"echo a > a; echo b > b; $DFS snapshot create $PREFIX s; rm a; $DFS purge -r $PREFIX --yes
+        [[ $($DFS why $PREFIX/a) == *.snapshots/s/a* ]]; $DFS replication $PREFIX --copies 1
+        for name in a b; do is 1 eval "$DFS stat --json $PREFIX/.snapshots/s/$name | grep -oP '\"replication\": *\K\d'"; done"#;
+    Mounted::new(Cluster::start(1, 3), &[]).run(script);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and root; .ci/nightly runs it"]
+fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
+    let script = r#"PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; chmod 755 $LOCAL $LOCAL/..; install -d -o nobody $LOCAL/run; install -d -m 700 -o nobody db
+        as() { setpriv --reuid nobody "$@"; }; export PGHOST=$LOCAL/run PGDATA=$ROOT/db PGDATABASE=postgres
+        start() { as pg_ctl start -t 300 -l $PGHOST/log -o "-k $PGHOST -c listen_addresses=" || { cat $PGHOST/log; false; }; }
+        trap 'as pg_ctl stop -m immediate || true' EXIT; as initdb --data-checksums --no-sync --wal-segsize 1; start; as pgbench -i -I dtgp
+        as pgbench -c 2 -T 600 & count() { as psql -Atc 'select count(*) from pgbench_history'; }
+        soon eval '(($(count) > 50))'; as psql -c checkpoint; before=$(count); $DFS snapshot create $PREFIX/db running; after=$(count)
+        as psql -c 'drop table pgbench_accounts' -c checkpoint; as pg_ctl stop -t 300 -m fast; wait
+        $DFS snapshot restore $PREFIX/db running --yes; soon rm db/postmaster.pid; start; ((before <= $(count) && $(count) <= after + 2))
+        is t as psql -Atc 'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)'
+        as pg_ctl stop -t 300; as pg_checksums --check"#;
+    Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(script);
+}
+
+#[test]
+#[ignore = "needs Samba and root; .ci/nightly runs it"]
+fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
+    let manual = include_str!("../../../docs/MOUNT.md");
+    let share = manual[manual.find("[dfs]").unwrap()..].split("```").next().unwrap().replace("/mnt/dfs", "$ROOT");
+    let script = r#"mkdir -p home/alice; echo old > home/alice/thesis; $DFS snapshot schedule $PREFIX/home --daily 7
+        has_one() { [[ $(ls home/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one; echo new > home/alice/thesis
+        token=@GMT-$(ls home/.snapshots | tr -- -_ .-); smb() { smbclient -s $LOCAL/smb.conf -N -p $PORT //127.0.0.1/dfs -c "$1"; }
+        setsid smbd -F --no-process-group -s $LOCAL/smb.conf -p $PORT </dev/null >/dev/null & trap "kill -- -$!" EXIT; soon smb ls
+        [[ $(smb 'allinfo home\alice\thesis') == *$token* ]]; smb "get $token\\home\\alice\\thesis $LOCAL/got"; is old cat $LOCAL/got"#;
+    let directories =
+        ["private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"];
+    let global = String::from_iter(directories.map(|setting| format!("{setting} = $LOCAL/samba\n")));
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(&format!(
+        "PORT={port}; mkdir $LOCAL/samba; cat > $LOCAL/smb.conf <<END\n[global]\n{global}log file = $LOCAL/samba/log\nmap to guest = bad user\n\
+         guest account = root\ninterfaces = 127.0.0.1\nbind interfaces only = yes\n{share}guest ok = yes\nEND\n{script}"
+    ));
+}
+
+#[test]
+fn a_restore_makes_room_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
+    needs!();
+    let script = r#"mkdir -p t/q; $DFS quota $PREFIX/t/q --bytes 100KiB; for name in {10..29}; do head -c 4500 /dev/urandom > t/q/a$name; done; cp -r t/q $LOCAL/q
+        long=t/$(for n in {1..509}; do printf d/; done)f; $DFS put - $PREFIX/$long <<<deep; echo a > t/a; echo z > t/z; $DFS snapshot create $PREFIX/t s
+        mkdir t/q/old; mv t/q/a* t/q/old; rm t/a t/z; mkdir t/a; $DFS quota $PREFIX/t/a --files 1; $DFS put - $PREFIX/$long --overwrite <<<other
+        fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
+        fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
+        $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; fails 'snapshot list' $DFS du $PREFIX/t/.snapshots/s"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}

@@ -1,0 +1,93 @@
+//! Tests the verdict of `status`, and the figures about the whole cluster that the leader collects.
+
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::fault::restart_with;
+use dfs_tests::health::fast_cluster;
+use dfs_tests::status::{ask, wait_for_check};
+
+/// Tests promise A52 (`docs/PROMISES.md`).
+#[test]
+fn the_verdict_follows_the_loss_of_copies() {
+    let cluster = fast_cluster(1, 3);
+    cluster.put_replicated("photos/cat.jpg", &bytes(5_000_000, 34));
+    wait_for_check(&cluster, 0, "DFS OK - healthy\n");
+
+    cluster.launcher(&["kill", "storage-3"]).succeeds();
+    wait_for_check(&cluster, 1, "DFS WARNING - degraded: 2 chunks have too few copies (and 1 other problem)");
+    wait_until("status names the verdict, the node and a command", || {
+        let screen = cluster.run(&["status"]).stdout;
+        let places = ["degraded: 2 problems\n", "storage-3 is dead\n", " dfs-cli why storage-3\n", "\nleader "];
+        let places = places.map(|part| screen.find(part));
+        places[0] == Some(0) && places.is_sorted()
+    });
+    wait_until("the leader names the file", || {
+        let files = ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
+        let found = files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
+        found.eq([("photos/cat.jpg".to_owned(), 3, 2)])
+    });
+
+    // With one copy for new files, the last node can accept uploads.
+    cluster.run(&["replication", "--name", "photos/cat.jpg", "--copies", "3"]).succeeds();
+    cluster.run(&["settings", "set", "replication=1"]).succeeds();
+    cluster.launcher(&["kill", "storage-2"]).succeeds();
+    wait_for_check(&cluster, 2, "DFS CRITICAL - data at risk: 2 chunks have only one live copy left");
+    let status = cluster.json(&["status"]);
+    assert!(status["chunks"] == 2 && status["verdict"] != "healthy", "{status}");
+
+    cluster.launcher(&["kill", "storage-1"]).succeeds();
+    wait_for_check(&cluster, 2, "DFS CRITICAL - unavailable: uploads cannot be acknowledged");
+
+    cluster.launcher(&["kill", "metadata-1"]).succeeds();
+    let check = cluster.run(&["status", "--check", "--json", "--timeout", "1s"]);
+    assert!(check.code == 2 && check.stdout.contains(r#""verdict": "unavailable""#), "{}", check.stdout);
+}
+
+/// Tests promise A180 (`docs/PROMISES.md`).
+#[test]
+fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chunks() {
+    let cluster = fast_cluster(1, 4);
+    cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
+    cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
+    cluster.put_replicated("a", b"content");
+    // The new host has no room yet.
+    let settings = std::fs::read_to_string(cluster.settings_file("storage-4")).unwrap();
+    fill_disk(&cluster, "storage-4", "host = \"elm\"");
+    wait_until("the host is known", || cluster.run(&["nodes"]).stdout.contains("elm"));
+    cluster.run(&["drain", "storage-4", "--cancel"]).succeeds();
+    wait_until("status names the chunk", || {
+        let screen = cluster.run(&["status"]).stdout;
+        screen.contains("warning    1 chunk has all copies on one host")
+    });
+
+    std::fs::write(cluster.settings_file("storage-4"), settings).unwrap();
+    restart_with(&cluster, "storage-4", "host = \"elm\"");
+    wait_for_check(&cluster, 0, "DFS OK - healthy\n");
+    for node in ["storage-1", "storage-2", "storage-3"] {
+        cluster.launcher(&["kill", node]).succeeds();
+    }
+    assert_eq!(cluster.get("a"), b"content");
+}
+
+/// Restarts a storage node with a reserve that is larger than its disk, and with a further line of settings.
+fn fill_disk(cluster: &Cluster, node: &str, line: &str) {
+    let settings = std::fs::read_to_string(cluster.settings_file(node)).unwrap();
+    let others = settings.lines().filter(|line| !line.starts_with("reserve_bytes")).map(|line| format!("{line}\n"));
+    std::fs::write(cluster.settings_file(node), others.collect::<String>()).unwrap();
+    restart_with(cluster, node, &format!("reserve_bytes = \"1000000GiB\"\n{line}"));
+}
+
+/// Tests promise A181 (`docs/PROMISES.md`).
+#[test]
+fn full_disks_are_called_full_and_the_advice_frees_space() {
+    let cluster = fast_cluster(1, 2);
+    cluster.put_replicated("a", b"content");
+    cluster.run(&["delete", "a"]).succeeds();
+    fill_disk(&cluster, "storage-1", "");
+    wait_for_check(&cluster, 2, "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full");
+    wait_until("all advice is to make room", || {
+        let problems = cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();
+        let advice = problems.iter().filter(|problem| problem["severity"] != "notice");
+        let frees = |text: &str| text.contains("disks add") && text.contains("purge` deleted files");
+        advice.map(|problem| frees(problem["advice"].as_str().unwrap())).eq([true, true])
+    });
+}

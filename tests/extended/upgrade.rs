@@ -1,0 +1,3 @@
+//! Tests upgrades from other builds.
+
+mod previous_build;

@@ -1,0 +1,36 @@
+//! Tests `serve`, `disks` and `doctor`.
+
+use dfs_tests::cluster::{suspend, wait_until};
+use dfs_tests::site::{Site, process};
+use rustix::process::{Signal, kill_process};
+use std::fs;
+
+#[test]
+fn disks_are_added_replaced_and_removed_while_the_service_runs() {
+    let site = Site::founded("a b c");
+    site.until_whole(1, 3);
+    site.put(1);
+    site.run(1, "disks remove a").fails(6, "3 copies need 3 storage nodes");
+    site.run(1, "disks add d").fails(2, "on the same disk");
+    assert!(site.run(1, "disks add d --same-disk").succeeds().stderr.contains("storage-4"));
+    site.until_whole(1, 4);
+
+    site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
+    site.run(1, "disks replace b e --same-disk").fails(6, "still works");
+    site.until_repaired();
+    let failed = process(&site, 1, 2);
+    suspend(failed);
+    fs::remove_dir_all(site.path("b")).unwrap();
+    kill_process(failed, Signal::KILL).unwrap();
+    site.until_state("storage-2", "dead");
+    site.run(1, "disks replace storage-2 e --same-disk").succeeds();
+    site.until_whole(1, 4);
+    wait_until("the disk is no longer new", || site.path("e/NODE").exists() && !site.path("e/NEW").exists());
+
+    site.run(1, "disks remove a").succeeds();
+    site.until_whole(1, 3);
+    site.until_repaired();
+    site.check(1);
+    let listed = site.run(1, "disks list").succeeds().stdout;
+    assert!(!listed.contains("storage-1") && listed.contains(site.path("e").to_str().unwrap()), "{listed}");
+}

@@ -1,0 +1,36 @@
+//! Tests the main job of every feature, with real processes, disks and sockets.
+//!
+//! `cargo test --workspace` runs these tests. The target `extended` has the further faults, edge cases and limits.
+//!
+//! `docs/PROMISES.md` lists the promises to users. Doc comments name them by number, such as A15.
+
+mod bandwidth;
+mod copies;
+mod dashboard;
+mod dependencies;
+mod documents;
+mod downloads;
+mod failures;
+mod files;
+mod holes;
+mod machines;
+mod metadata;
+mod metrics;
+mod mirror;
+mod mount;
+mod names;
+mod operation;
+mod placement;
+mod quotas;
+mod recovery;
+mod repair;
+mod retiring;
+mod rights;
+mod s3;
+mod security;
+mod status;
+mod sync;
+mod trees;
+mod upgrade;
+mod uploads;
+mod verify;

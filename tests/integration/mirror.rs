@@ -1,0 +1,3 @@
+//! Tests mirrors between two clusters.
+
+mod commands;

@@ -1,0 +1,11 @@
+//! Promises 102 to 106 and 111: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+
+mod commands;
+mod csi;
+mod erasure;
+mod faults;
+mod locks;
+mod programs;
+mod semantics;
+mod sharing;
+mod snapshots;

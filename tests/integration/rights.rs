@@ -1,0 +1,114 @@
+//! Promises 140 to 143: users, groups and grants, as the command line shows them.
+
+use dfs_tests::cluster::{Cluster, CommandResult, add_user, executable, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+
+/// The exit code of a command that lacks a right.
+const DENIED: i32 = 11;
+
+/// Runs a command line as the user of a client file.
+fn run(file: &Path, line: &str) -> CommandResult {
+    let mut command = executable();
+    command.args(line.split(' ')).env("DFS_CLUSTER", file).current_dir(file.parent().unwrap());
+    CommandResult::run(command)
+}
+
+/// Tests promises 140, 142 and 143. It includes what any client could do before there were rights.
+#[test]
+fn users_share_what_they_choose_and_every_change_has_an_author() {
+    let cluster = Cluster::start(1, 2);
+    let (settings, audit) = (cluster.settings_file("metadata-1"), cluster.path().join("audit.jsonl"));
+    fs::write(&settings, format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
+    cluster.launcher(&["restart", "metadata-1"]).succeeds();
+    let (admin, alice, bob) =
+        (&cluster.path().join("client.toml"), &add_user(&cluster, "alice"), &add_user(&cluster, "bob"));
+    run(admin, "users add alice").fails(4, "the user alice already exists");
+    run(admin, "users add carol --quota 1MiB --output alice.toml").fails(4, "alice.toml");
+    run(admin, "users show carol").fails(3, "there is no user carol");
+    let added = run(admin, "users add dave --quota 1GiB").succeeds().stderr;
+    assert!(added.contains("1 GiB and 65536 files"), "{added}");
+    fs::create_dir_all(cluster.path().join("tree/empty")).unwrap();
+    fs::write(cluster.path().join("tree/pay"), "secret").unwrap();
+
+    // The file verbs need nothing but rights on the files.
+    for line in [
+        "put tree/pay home/alice/",
+        "put -r tree home/alice/",
+        "sync tree dfs:home/alice/synced",
+        "cp -r home/alice/tree home/alice/copied",
+        "mv home/alice/copied home/alice/team",
+        "rm -r home/alice/tree --yes",
+        "undelete -r home/alice/tree",
+        "rm -r home/alice/synced --yes",
+        "purge -r home/alice/synced --yes",
+        "get -r home/alice/team fetched",
+        "append tree/pay home/alice/log",
+        "replication home/alice/log --copies 1",
+        "verify home/alice",
+        "stat home/alice/pay --chunks",
+        "list --all",
+        "list --deleted",
+        "locks",
+    ] {
+        run(alice, line).succeeds();
+    }
+    assert_eq!(run(bob, "ls home").succeeds().stdout.split_whitespace().collect::<Vec<_>>(), ["bob/"]);
+    let refused = run(bob, "cat home/alice/pay").fails(DENIED, "bob lacks the right `read` on home/alice/pay");
+    assert!(refused.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"), "{}", refused.stderr);
+    for line in [
+        "cat home/alice/none",
+        "ls home/alice",
+        "mv home/alice/pay home/bob/",
+        "cp home/alice/pay home/bob/",
+        "rm home/alice/pay",
+        "put tree/pay home/alice/new",
+        "replication home/alice/pay --copies 1",
+        "grant home/alice --user bob --allow all",
+    ] {
+        run(bob, line).fails(DENIED, "access denied: bob lacks");
+    }
+    run(bob, "status").fails(DENIED, "groups add observers bob");
+    run(bob, "meta backup stolen").fails(DENIED, "admin");
+    run(bob, "users list").fails(DENIED, "admin");
+
+    run(admin, "groups add team bob carol").fails(3, "there is no user carol");
+    run(admin, "groups add team alice bob").succeeds();
+    run(alice, "grant home/alice/team --group team --allow list,read").succeeds();
+    assert_eq!(run(bob, "cat home/alice/team/pay").succeeds().stdout, "secret");
+    run(bob, "rm home/alice/team/pay").fails(DENIED, "`write` on home/alice/team");
+    let shown = run(alice, "grants home/alice/team/pay").succeeds().stdout;
+    let expected =
+        "DIRECTORY GRANTED TO RIGHTS home/alice user alice list,read,write,manage home/alice/team group team list,read";
+    assert_eq!(shown.split_whitespace().collect::<Vec<_>>().join(" "), expected);
+    let me: Value = serde_json::from_str(&run(bob, "whoami --json").succeeds().stdout).unwrap();
+    assert_eq!((&me["groups"][0], &me["grants"][0]["directory"]), (&"team".into(), &"home/alice/team".into()));
+    run(alice, "revoke home/alice/team --group taem").fails(3, "group taem has no grant");
+    run(admin, "groups remove team --yes").succeeds();
+    run(bob, "cat home/alice/team/pay").fails(DENIED, "`read`");
+
+    run(admin, "groups add observers bob").succeeds();
+    let events = |file| run(file, "events").succeeds().stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    wait_until("the events are written", || events(admin).contains("added bob to the group observers"));
+    for text in [
+        "alice has changed the rights of group team on home/alice/team from none to list,read",
+        "alice has set home/alice/log to 1 copy",
+    ] {
+        assert!(events(admin).contains(text), "{}", events(admin));
+    }
+    assert!(!events(bob).contains("home/alice") && events(bob).contains("alice has set #"), "{}", events(bob));
+
+    run(admin, "users remove bbo --yes").fails(3, "--force");
+    run(admin, "users remove bob --yes").succeeds();
+    assert_ne!(run(bob, "ls home/bob --timeout 1s").code, 0);
+    run(admin, "users add bob").fails(6, "its name cannot be used again");
+    assert_eq!(run(admin, "grants home/bob").succeeds().stdout, "");
+
+    let lines: Vec<Value> = fs::read_to_string(audit).unwrap().lines().map(|line| line.parse().unwrap()).collect();
+    let has = |user: &str, outcome: &str, text: &str| {
+        lines.iter().any(|line| line["user"] == user && line["outcome"] == outcome && line.to_string().contains(text))
+    };
+    assert!(has("alice", "done", "home/alice/copied") && has("bob", "refused", "home/alice/pay"));
+    assert!(has("bob", "refused", "list_users") && !has("bob", "done", ""));
+}

@@ -1,0 +1,9 @@
+//! Tests the S3 gateway on real clusters.
+
+mod buckets;
+mod copies;
+mod grants;
+mod listing;
+mod multipart;
+mod objects;
+mod versions;

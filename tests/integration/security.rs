@@ -1,0 +1,95 @@
+//! Tests the use of certificates and private keys.
+
+use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// Tests promise A58 (`docs/PROMISES.md`). Clients and nodes both refuse certificates that another authority has
+/// issued.
+#[test]
+fn certificates_of_another_authority_are_refused() {
+    let cluster = Cluster::start(1, 1);
+    let scratch = cluster.scratch();
+    let foreign = scratch.path().join("foreign");
+    let mut certificates = executable();
+    certificates.args(["certs", "dev", "--dir"]).arg(&foreign);
+    CommandResult::run(certificates).succeeds();
+    let address = cluster.json(&["nodes"])["metadata"][0]["address"].as_str().unwrap().to_owned();
+    let client = |ca: &Path| {
+        let file = scratch.path().join("client.toml");
+        let (certificate, key) = (foreign.join("client.pem"), foreign.join("client.key"));
+        let text = format!("addresses = [\"{address}\"]\nca = {ca:?}\ncertificate = {certificate:?}\nkey = {key:?}\n");
+        std::fs::write(&file, text).unwrap();
+        cluster.run(&["list", "--cluster", file.to_str().unwrap(), "--timeout", "3s"])
+    };
+    client(&foreign.join("ca.pem")).fails(5, "certificate");
+    client(&cluster.path().join("certs").join("ca.pem")).fails(8, "trust domain");
+    let log = std::fs::read_to_string(cluster.path().join("nodes/metadata-1/log")).unwrap();
+    assert!(log.to_lowercase().contains("certificate"), "the log does not say why the node refused:\n{log}");
+}
+
+fn find_keys(directory: &Path, found: &mut Vec<std::path::PathBuf>) {
+    for entry in std::fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            find_keys(&path, found);
+        } else if path.extension().is_some_and(|extension| extension == "key") {
+            found.push(path);
+        }
+    }
+}
+
+/// Tests promise A62 (`docs/PROMISES.md`).
+#[test]
+fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
+    let cluster = Cluster::shared();
+    let mut keys = Vec::new();
+    find_keys(&cluster.path(), &mut keys);
+    assert!(keys.len() >= 8, "an authority, six nodes and a client: {keys:?}");
+    let mut secrets = Vec::new();
+    for key in &keys {
+        let mode = std::fs::metadata(key).unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode, 0o600, "{}", key.display());
+        let text = std::fs::read_to_string(key).unwrap();
+        secrets.push(text.lines().nth(1).expect("a PEM body").to_owned());
+    }
+    for node in std::fs::read_dir(cluster.path().join("nodes")).unwrap() {
+        let log = std::fs::read_to_string(node.unwrap().path().join("log")).unwrap();
+        assert!(secrets.iter().all(|secret| !log.contains(secret)));
+    }
+    let shown = cluster.run(&["certs", "show", keys[0].to_str().unwrap()]);
+    assert!(secrets.iter().all(|secret| !shown.stdout.contains(secret) && !shown.stderr.contains(secret)));
+}
+
+/// Tests promises A120 and A123 (`docs/PROMISES.md`).
+#[test]
+fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
+    let cluster = Cluster::shared();
+    let (scratch, certs) = (cluster.scratch(), cluster.path().join("certs"));
+    let text = |path: &Path| path.to_str().unwrap().to_owned();
+    cluster.run(&["certs", "issue", "--role", "client", "--name", "robbed", "--dir", &text(&certs)]).succeeds();
+    let own = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
+    let own = own.replace("certs/client.", "certs/client-robbed.").replace("\"certs/", &format!("\"{}/", text(&certs)));
+    let file = text(&scratch.path().join("robbed.toml"));
+    let robbed = |id: &str, arguments: &[&str]| {
+        std::fs::write(&file, format!("cluster = \"{id}\"\n{own}")).unwrap();
+        cluster.run(&[arguments, &["--cluster", &file]].concat())
+    };
+    let id = cluster.json(&["status"])["cluster"].as_str().unwrap().to_owned();
+    robbed(&"0".repeat(32), &["settings", "show"]).fails(5, "another cluster");
+    robbed(&id, &["settings", "show"]).succeeds();
+    let admins = text(&certs.join("client.pem"));
+    for arguments in [["meta", "backup", &text(&scratch.path().join("backup"))], ["certs", "revoke", &admins]] {
+        let refused = robbed(&id, &arguments);
+        assert!(refused.code != 0 && refused.stderr.contains("role does not allow"), "{}", refused.stderr);
+    }
+
+    cluster.run(&["certs", "revoke", &admins]).fails(6, "cannot lock yourself out");
+    cluster.run(&["certs", "revoke", &text(&certs.join("ca.pem"))]).fails(2, "the authority cannot be revoked");
+    cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor the id of a key");
+    assert!(cluster.run(&["certs", "revoke", &file]).succeeds().stderr.contains("of client robbed"));
+    let refused = robbed(&id, &["settings", "show"]);
+    assert!(refused.code != 0 && refused.stderr.contains("was revoked"), "{}", refused.stderr);
+    assert!(cluster.run(&["certs", "revoked"]).succeeds().stdout.contains("of client robbed"));
+    wait_until("there is an event", || cluster.run(&["events"]).stdout.contains("local has revoked key"));
+}

@@ -1,0 +1,83 @@
+//! Tests `verify`, which checks every copy of files.
+
+use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
+use dfs_tests::fault::flip_bits;
+use dfs_tests::health::{copies, health};
+use dfs_tests::metrics::{metrics, value};
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+/// How long repair may take. It avoids the node of a damaged copy for a minute.
+const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
+
+fn holders(cluster: &Cluster, name: &str) -> BTreeSet<u64> {
+    copies(cluster, name).into_iter().flat_map(|(holders, _)| holders).collect()
+}
+
+/// Runs `verify --all` and returns its exit code and its report.
+fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
+    let result = cluster.run(&["verify", "--all", "--json"]);
+    let report = serde_json::from_str(&result.stdout);
+    (result.code, report.unwrap_or_else(|error| panic!("{error}: {}\n{}", result.stdout, result.stderr)))
+}
+
+/// Tests promise A87 (`docs/PROMISES.md`). One copy is damaged, and another node loses its chunks. Nobody reads the
+/// files.
+#[test]
+fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
+    let cluster = Cluster::start(1, 5);
+    // A node that returns with this older index does not notice at its start that chunks are missing.
+    for node in 1..=5 {
+        let data = cluster.data(&format!("storage-{node}"));
+        assert!(
+            Command::new("cp").args(["-a", "stores", "older-stores"]).current_dir(data).status().unwrap().success()
+        );
+    }
+    let content = bytes(300_000, 87);
+    cluster.put("d/a", &content);
+    cluster.put("d/b", &bytes(5_000, 88));
+    cluster.run(&["copy", "--from", "d/a", "--to", "copy"]).succeeds();
+    wait_until("three copies of each", || ["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3));
+    let (code, report) = verify_all(&cluster);
+    // Both files with the same content share its copies.
+    let counts = ["files", "chunks", "copies", "damaged", "missing", "not_checked"].map(|key| report[key].as_u64());
+    assert_eq!((code, counts), (0, [3, 2, 6, 0, 0, 0].map(Some)), "{report}");
+
+    // On a busy machine, the restart below can take so long that repair would begin, and find the damage first.
+    cluster.run(&["settings", "set", "dead_after_ms=10min"]).succeeds();
+    let of_a = holders(&cluster, "d/a");
+    let emptied = *holders(&cluster, "d/b").first().expect("a holder");
+    let damaged = *of_a.iter().find(|node| **node != emptied).expect("another holder");
+    let node = format!("storage-{emptied}");
+    cluster.launcher(&["stop", &node]).succeeds();
+    for lost in ["segments", "stores"] {
+        std::fs::remove_dir_all(cluster.data(&node).join(lost)).unwrap();
+    }
+    std::fs::rename(cluster.data(&node).join("older-stores"), cluster.data(&node).join("stores")).unwrap();
+    cluster.launcher(&["restart", &node]).succeeds();
+    wait_until("the emptied node is alive", || health(&cluster, emptied) == "alive");
+    // The damage comes last, because the nodes also find it by themselves.
+    assert_eq!(flip_bits(&cluster, &format!("storage-{damaged}"), &content[150_000..150_032]), 1);
+
+    let (code, report) = verify_all(&cluster);
+    let missing = 1 + u64::from(of_a.contains(&emptied));
+    let counts = ["copies", "damaged", "missing", "not_checked", "lost_chunks"].map(|key| report[key].as_u64());
+    assert_eq!((code, counts), (7, [6, 1, missing, 0, 0].map(Some)), "{report}");
+    let at = |node: u64| {
+        let name = format!("storage-{node}");
+        report["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).expect("the node").clone()
+    };
+    assert_eq!((&at(damaged)["damaged"], &at(emptied)["missing"]), (&1.into(), &missing.into()));
+    let affected = report["affected_files"].as_array().unwrap().iter().map(|file| file["name"].as_str().unwrap());
+    assert_eq!(affected.collect::<BTreeSet<_>>(), BTreeSet::from(["copy", "d/a", "d/b"]));
+    let page = metrics(&cluster.address(&format!("storage-{damaged}")));
+    assert_eq!(value(&page, "dfs_chunks_damaged_total"), 1.0);
+
+    cluster.run(&["settings", "set", "dead_after_ms=30s"]).succeeds();
+    wait_within(REPAIRED_WITHIN, "all copies are intact again", || {
+        let (code, report) = verify_all(&cluster);
+        code == 0 && report["copies_to_make"] == 0
+    });
+    assert!(["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3));
+}

@@ -48,17 +48,6 @@ pub fn main_of_next_release() -> ExitCode {
     main()
 }
 
-/// Checks the arguments of a command that a page or a message suggests. Runs nothing.
-///
-/// # Errors
-/// What is wrong with them.
-pub fn check_arguments<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
-    match <CommandLine as clap::Parser>::try_parse_from(arguments) {
-        Err(error) if error.use_stderr() => Err(error.to_string()),
-        _ => Ok(()),
-    }
-}
-
 fn run() -> u8 {
     view::terminal::adapt_output();
     match run_command() {

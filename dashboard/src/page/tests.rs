@@ -21,6 +21,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_core::wire::metadata::{RootInfo, SnapshotAuthor, SnapshotInfo};
 use rustix::time::{ClockId, clock_gettime};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const NOW: WallTime = WallTime(1_800_000_000_000);
@@ -199,16 +200,17 @@ fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_
     }
 }
 
+/// `cli` tests that the listed commands are valid. Checking them here would build the whole program.
 #[test]
-fn every_command_to_copy_is_valid() {
+fn every_command_to_copy_is_listed() {
     let observation = observation(3, "-a");
     let all: String = pages("-a").iter().map(|page| shown(&observation, page)).collect();
     let commands: Vec<&str> =
         all.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
     assert!(commands.len() > 20, "{commands:?}");
-    for command in commands {
-        assert_eq!(dfs_cli::check_arguments(command.split(' ')), Ok(()), "{command}");
-    }
+
+    let list = BTreeSet::from_iter(include_str!("tests/commands.txt").lines());
+    assert_eq!(BTreeSet::from_iter(commands), list, "update dashboard/src/page/tests/commands.txt");
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn two_processes_cannot_use_one_data_directory() {
 /// A disk that is not mounted at the start of a node must not look like an empty new disk.
 #[test]
 fn an_empty_data_directory_is_refused_unless_the_node_is_new() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(3, 3);
     for (role, node) in [("storage", "storage-1"), ("metadata", "metadata-1")] {
         let (settings, empty) = (cluster.path().join("nodes").join(node).join("node.toml"), cluster.scratch());
         let mut command = executable();

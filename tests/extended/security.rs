@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn nodes_survive_random_datagrams() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(3, 3);
     cluster.put("a61", b"before");
     let nodes = cluster.json(&["nodes"]);
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -6,7 +6,7 @@ use dfs_tests::cluster::{Cluster, bytes};
 /// host name of a node that is not the leader.
 #[test]
 fn a_client_finds_the_leader_from_a_dead_address_and_a_follower() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(3, 3);
     cluster.put("a29/file", b"found");
     let leader = cluster.leader();
     let nodes = cluster.json(&["nodes"]);

@@ -85,12 +85,19 @@ impl Cluster {
         self.json(&["cluster", "env"])
     }
 
-    /// Returns a cluster of three metadata and three storage nodes. Tests share it if they do not disturb others.
+    /// Returns a cluster of one metadata node and three storage nodes. Tests share it if they do not disturb others.
+    ///
+    /// Three metadata nodes would almost double the CPU time of these tests.
     pub fn shared() -> Arc<Cluster> {
+        Cluster::shared_or_start(1)
+    }
+
+    /// Returns the shared cluster. If no test uses it now, starts it with `metadata` metadata nodes.
+    pub(crate) fn shared_or_start(metadata: u16) -> Arc<Cluster> {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock();
         shared.upgrade().unwrap_or_else(|| {
-            let cluster = Arc::new(Cluster::start(3, 3));
+            let cluster = Arc::new(Cluster::start(metadata, 3));
             *shared = Arc::downgrade(&cluster);
             cluster
         })

@@ -204,7 +204,8 @@ pub fn variable(name: &str, default: u64) -> u64 {
 
 /// Calls `round` with a new seed until a chaos tour of the shared cluster ends. The tour takes `MOUNT_MINUTES`.
 pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
-    let cluster = Cluster::shared();
+    // The tour also stops metadata nodes, so it needs three.
+    let cluster = Cluster::shared_or_start(3);
     let seed = variable("MOUNT_SEED", 1);
     let duration = format!("{}m", variable("MOUNT_MINUTES", 10));
 

@@ -12,7 +12,7 @@ use dfs_tests::cluster::Cluster;
 
 #[tokio::test]
 async fn the_examples_of_the_client_library_work() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = Cluster::shared();
     let client = Client::connect(cluster.path()).await.unwrap();
     files::use_files(&client).await.unwrap();
 

@@ -12,13 +12,13 @@ use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotSchedu
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
 use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
-use dfs_actors::runtime::seat::Seat;
-use dfs_actors::runtime::supervisor::{Child, Intensity, Strategy, Tree};
 use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
 use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
 use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::storage::replicator::ReplicatorActor;
 use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
+use dfs_supervision::seat::Seat;
+use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
 use std::sync::Arc;
 use std::time::Duration;
 

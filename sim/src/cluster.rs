@@ -19,7 +19,6 @@ use crate::scenario::check_tasks;
 use crate::test_cluster::ACTORS_STAY;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
-use dfs_actors::runtime::supervisor::GaveUp;
 use dfs_core::id::KeyId;
 use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::model::KeyHolder;
@@ -30,6 +29,7 @@ use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{
     CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, NodeSettings, RoleSettings, UDP_PAYLOAD_BYTES_DEFAULT,
 };
+use dfs_supervision::supervisor::GaveUp;
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::Authority;
 use dfs_transport::identity::Identity;

@@ -9,15 +9,19 @@ use std::process::Command;
 const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-core", &[]),
     ("dfs-transport", &["dfs-core"]),
+    ("dfs-supervision", &["dfs-core", "dfs-transport"]),
     ("dfs-engine", &["dfs-core", "dfs-transport"]),
-    ("dfs-actors", &["dfs-core", "dfs-transport", "dfs-engine"]),
+    ("dfs-actors", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-engine"]),
     ("dfs-client", &["dfs-core", "dfs-transport"]),
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
-    ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"]),
+    (
+        "dfs-nodes",
+        &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"],
+    ),
     ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
-    ("dfs-csi", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
-    ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
+    ("dfs-csi", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-mount"]),
+    ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-nodes"]),
     ("dfs-lab", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes", "dfs-machine", "dfs-transfer"]),
     ("dfs-transfer", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
     (
@@ -43,6 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-machine",
             "dfs-core",
             "dfs-transport",
+            "dfs-supervision",
             "dfs-engine",
             "dfs-actors",
             "dfs-client",
@@ -78,7 +83,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// For each of these libraries, the only crates that may use it.
 const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["dfs-engine"]),
-    ("ractor", &["dfs-actors"]),
+    ("ractor", &["dfs-supervision", "dfs-actors", "dfs-nodes"]),
     ("fjall", &["dfs-engine"]),
     ("fuser", &["dfs-mount"]),
     ("s3s", &["dfs-gateway"]),

@@ -45,7 +45,6 @@ use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::metadata::session_watcher::SessionHandle;
 use crate::runtime::listener::{AdmittedRequest, Route, caller_of};
-use crate::runtime::seat::Seat;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -55,6 +54,7 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 use dfs_engine::raft::RaftHandle;
+use dfs_supervision::seat::Seat;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};

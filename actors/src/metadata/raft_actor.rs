@@ -11,10 +11,10 @@
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
-use crate::runtime::seat::Seat;
-use crate::runtime::supervisor::fail_when;
 use dfs_core::meta::{self, Tick};
 use dfs_engine::raft::{RAFT, RaftHandle};
+use dfs_supervision::seat::Seat;
+use dfs_supervision::supervisor::fail_when;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};

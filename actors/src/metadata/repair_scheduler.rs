@@ -19,7 +19,6 @@ mod announcer;
 mod round;
 
 use crate::metadata::event_log::EventLog;
-use crate::runtime::seat::{AskError, Seat};
 use announcer::Announcer;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
@@ -34,6 +33,7 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
 use dfs_core::wire::metadata::Health;
 use dfs_engine::raft::RaftHandle;
+use dfs_supervision::seat::{AskError, Seat};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};

@@ -6,7 +6,6 @@
 //! restart, as after an election, every session has a full lease. Its mailbox has at most one message for each running request.
 
 use crate::metadata::event_log::EventLog;
-use crate::runtime::seat::Seat;
 use dfs_core::format::Behaviour;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
@@ -16,6 +15,7 @@ use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Decision, EndSession};
 use dfs_engine::raft::RaftHandle;
+use dfs_supervision::seat::Seat;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::sync::Arc;

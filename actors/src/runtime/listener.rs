@@ -15,8 +15,6 @@
 //! The [`Meter`] counts each request with its outcome, duration and bytes.
 
 use crate::runtime::meter::{Meter, RequestMeasurement};
-use crate::runtime::seat::Seat;
-use crate::runtime::supervisor::fail_when;
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
@@ -25,6 +23,8 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_engine::audit;
+use dfs_supervision::seat::Seat;
+use dfs_supervision::supervisor::fail_when;
 use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;
 use dfs_transport::identity::PeerIdentity;

@@ -7,13 +7,13 @@
 //! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no TLS and no authentication. By default,
 //! only programs on the same machine can connect.
 
-use crate::runtime::seat::Seat;
-use crate::runtime::supervisor::fail_when;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
+use dfs_supervision::seat::Seat;
+use dfs_supervision::supervisor::fail_when;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;

@@ -8,7 +8,6 @@
 //!
 //! The first backup after a start of the process is fetched at once. So is another one if the file of the last one is gone.
 
-use crate::runtime::seat::Seat;
 use dfs_core::id::History;
 use dfs_core::limit::{BACKUPS_KEPT, LEADER_ATTEMPT_MS};
 use dfs_core::refusal::Refusal;
@@ -16,6 +15,7 @@ use dfs_core::wire::metadata::ReadBackup;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::backup;
+use dfs_supervision::seat::Seat;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;

@@ -9,7 +9,6 @@
 
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
-use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::{check, held, primary_write, read, replica_write};
 use dfs_core::id::Role;
@@ -22,6 +21,7 @@ use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, Writ
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_engine::chunk_store::ChunkStore;
+use dfs_supervision::seat::Seat;
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::share::ClientShares;
 use dfs_transport::world::OwnedTask;

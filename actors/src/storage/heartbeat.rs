@@ -19,7 +19,6 @@ mod deletion;
 mod position;
 mod probe;
 
-use crate::runtime::seat::{AskError, Seat};
 use crate::storage::backup_actor::BackupHandle;
 use crate::storage::revocation_keeper::RevocationKeeper;
 use crate::storage::scrub_actor::{ScrubHandle, UnknownChunks};
@@ -36,6 +35,7 @@ use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;
+use dfs_supervision::seat::{AskError, Seat};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;

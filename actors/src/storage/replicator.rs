@@ -10,7 +10,6 @@
 
 mod queue;
 
-use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to, send_computed};
 use crate::storage::transfer::read_back::read_back_from_disk;
@@ -26,6 +25,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
 use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
 use dfs_engine::chunk_store::RecordKey;
+use dfs_supervision::seat::Seat;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;

@@ -10,7 +10,6 @@
 mod inventory;
 mod recent_writes;
 
-use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::read_back::read_from_disk;
 use dfs_core::id::BlobNumber;
@@ -18,6 +17,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::InventoryRecord;
 use dfs_engine::chunk_store::{RecordKey, StoredChunk};
+use dfs_supervision::seat::Seat;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;

@@ -15,7 +15,7 @@ mod status;
 
 pub use status::TreeStatus;
 
-use crate::runtime::seat::Seat;
+use crate::seat::Seat;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use named::Named;

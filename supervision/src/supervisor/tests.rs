@@ -80,7 +80,7 @@ async fn wait_for(events: &EventLog, expected: &[&str]) {
     assert_eq!(*events.lock(), expected);
 }
 
-async fn ping(seat: &Seat<ChildMessage>) -> Result<&'static str, crate::runtime::seat::AskError> {
+async fn ping(seat: &Seat<ChildMessage>) -> Result<&'static str, crate::seat::AskError> {
     seat.ask(ChildMessage::Ping, Instant::now() + Duration::from_secs(5)).await
 }
 
@@ -131,7 +131,7 @@ async fn children_stop_in_reverse_order_and_leave_their_seats() {
     let (supervisor, seats, events, _) = start(Strategy::OneForOne, 3).await;
     supervisor.stop().await;
     wait_for(&events, &["+a", "+b", "+c", "-c", "-b", "-a"]).await;
-    assert_eq!(ping(&seats[0]).await, Err(crate::runtime::seat::AskError::Vacant));
+    assert_eq!(ping(&seats[0]).await, Err(crate::seat::AskError::Vacant));
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ pub enum Scenario {
     Mirrors,
     /// A mirror over a long distance.
     MirrorSpeed,
-    /// Two runs compete for the first round of a mirror.
+    /// Two runs compete for the rounds of a mirror.
     MirrorLateRun,
     /// A mirror is resynced while its source has too many snapshots.
     MirrorHeldSnapshots,
@@ -112,7 +112,7 @@ impl Scenario {
             Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
             Scenario::MirrorSpeed => "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms.",
             Scenario::MirrorLateRun => {
-                "A run that has missed the first round of a mirror does not delete its snapshot."
+                "A run that has missed a round of a mirror keeps that snapshot, and reports no false error."
             }
             Scenario::MirrorHeldSnapshots => "A resync fails while holds prevent a new snapshot, and then catches up.",
             Scenario::MirrorLostBase => "A mirror whose source lacks the common snapshot says so, and can be resynced.",

@@ -453,3 +453,22 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
     assert_eq!(open_uploads().await, 0);
     target.put("written", bytes(10, 4)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_round_succeeds_if_another_run_has_released_its_base() {
+    let (source, target) = Site::pair().await;
+    target.follow(&source, LIMITS).await;
+    let base = source.snapshots().await.remove(0);
+    let checkpoint = target.role().await.checkpoint;
+
+    // Advance the round one step at a time. After completing, it ends its session, and only then releases its base.
+    let progress = RoundProgress::default();
+    let mut round = Box::pin(target.run(&source, LIMITS, &progress));
+    while target.role().await.checkpoint == checkpoint {
+        let outcome = futures_util::FutureExt::now_or_never(round.as_mut());
+        assert!(outcome.is_none(), "{outcome:?}");
+    }
+
+    source.delete_snapshot(&base.name).await;
+    round.await.unwrap();
+}

@@ -8,7 +8,7 @@ use crate::progress::Progress;
 use crate::session::Sessions;
 use crate::snapshot::{RollbackRequest, Snapshots};
 use crate::tree::Tree;
-use dfs_core::id::{CommitNumber, SnapshotId};
+use dfs_core::id::{CommitNumber, SessionId, SnapshotId};
 use dfs_core::limit::{LIST_PAGE_MAX, MIRROR_SNAPSHOTS_MAX};
 use dfs_core::mirror::ChangedNames;
 use dfs_core::name::NameBytes;
@@ -70,7 +70,12 @@ struct SourceRoot<'c> {
     author: SnapshotAuthor,
 }
 
-impl SourceRoot<'_> {
+impl<'c> SourceRoot<'c> {
+    fn new(source: &'c Client, role: &TargetRole) -> SourceRoot<'c> {
+        let author = SnapshotAuthor::Mirror(source.identity().name.clone());
+        SourceRoot { tree: source.tree(), directory: FileTarget::Inode(role.source.root), author }
+    }
+
     async fn snapshots(&self) -> Result<Vec<SnapshotInfo>, MirrorError> {
         self.tree.snapshots_of(&self.directory).await.map_err(MirrorError::Source)
     }
@@ -85,14 +90,25 @@ impl SourceRoot<'_> {
     ) -> Result<Vec<SnapshotInfo>, MirrorError> {
         all.retain(|info| info.author == self.author);
         let old = Vec::from_iter(all.extract_if(.., |info| info.number < checkpoint && !info.is_held));
-        for SnapshotInfo { name, .. } in old {
-            let request = ChangeSnapshot { directory: self.directory.clone(), name, action: SnapshotAction::Delete };
-            match self.tree.ask_once(request, Subject::Cluster).await {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(MirrorError::Source(error)),
-                _ => {}
-            }
+        for snapshot in &old {
+            self.delete(snapshot).await?;
         }
         Ok(all)
+    }
+
+    /// Deletes one of this mirror's snapshots, unless another run has deleted it.
+    async fn delete(&self, snapshot: &SnapshotInfo) -> Result<(), MirrorError> {
+        let name = snapshot.name.clone();
+        let request = ChangeSnapshot { directory: self.directory.clone(), name, action: SnapshotAction::Delete };
+        let Err(error) = self.tree.ask_once(request, Subject::Cluster).await else { return Ok(()) };
+
+        let is_gone = match error.kind() {
+            ErrorKind::NotFound => true,
+            // A mirror may delete only its own snapshots. A missing one has no author, so the source denies access.
+            ErrorKind::Denied => self.snapshots().await?.iter().all(|other| other.number != snapshot.number),
+            _ => false,
+        };
+        if is_gone { Ok(()) } else { Err(MirrorError::Source(error)) }
     }
 
     /// Takes a snapshot. If earlier runs have taken too many that they never recorded, returns the newest one of those.
@@ -101,7 +117,15 @@ impl SourceRoot<'_> {
             return Ok(MirrorGoal { id: newest.id, time: newest.time, is_last: false });
         }
         let request = TakeMirrorSnapshot { directory: self.directory.clone() };
-        self.tree.ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)
+        match self.tree.ask_once(request, Subject::Cluster).await {
+            // Another run has taken a snapshot since `own` was listed.
+            Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)))
+                if own.len() < MIRROR_SNAPSHOTS_MAX =>
+            {
+                Err(MirrorRefusal::Superseded.into())
+            }
+            goal => goal.map_err(MirrorError::Source),
+        }
     }
 }
 
@@ -132,9 +156,15 @@ impl Mirrors {
     ) -> Result<MirrorGoal, MirrorError> {
         let status = self.show().await?;
         let role = status.mirror.as_ref().ok_or(MirrorRefusal::NotTarget)?.runnable_target()?;
-        let author = SnapshotAuthor::Mirror(source.identity().name.clone());
-        let root = SourceRoot { tree: source.tree(), directory: FileTarget::Inode(role.source.root), author };
+        let root = SourceRoot::new(source, role);
         let all = source_snapshots(source, role).await?;
+
+        // Another run may have completed a round since the role was read, and released the old base.
+        let lacks_base = role.base().is_some_and(|base| with_id(&all, base.goal.id).is_none());
+        if lacks_base && self.role().await?.base() != role.base() {
+            return Err(MirrorRefusal::Superseded.into());
+        }
+
         let base = role.base().map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
         let open = match role.next_start(|id| with_id(&all, id).is_some()) {
             RoundStart::Resume(goal) => Some(goal),
@@ -213,8 +243,7 @@ impl Mirrors {
         if self.role().await?.base().is_some_and(|base| base.goal.id == goal.id) {
             return Ok(());
         }
-        let request = ChangeSnapshot { directory, name: goal.name, action: SnapshotAction::Delete };
-        source.tree().ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)
+        SourceRoot::new(source, &role).delete(&goal).await
     }
 
     /// Undoes the open round.
@@ -251,6 +280,12 @@ impl Mirrors {
         }
     }
 
+    /// Returns true if the target confirms that the round of `session` has ended, or has another owner.
+    async fn has_lost_round(&self, session: SessionId) -> bool {
+        let Ok(role) = self.role().await else { return false };
+        role.round.is_none_or(|round| round.session != Some(session))
+    }
+
     /// Opens a session, gives the round to it, and completes the round if `work` succeeds.
     async fn in_round(
         &self,
@@ -269,6 +304,10 @@ impl Mirrors {
             if let Err(error) = Box::pin(work(Snapshots { tree: tree.clone(), ..self.0.clone() })).await {
                 // After a refusal of the mirror, the uploads may be those of another run. The next run aborts what is left here.
                 if error.refusal().is_none() && error.local().is_none_or(|it| it.kind() != ErrorKind::Unavailable) {
+                    // A run that takes over deletes snapshots, files and uploads, which can cause any error here.
+                    if self.has_lost_round(session.id()).await {
+                        return Err(MirrorRefusal::Superseded.into());
+                    }
                     let _ = self.abort_uploads().await;
                 }
                 return Err(error);

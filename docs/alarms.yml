@@ -161,11 +161,18 @@ groups:
           problems: space_low storage_disks_full
           summary: "less than 15 % of the cluster's space is free"
       - alert: DfsActorRestarts
-        expr: increase(dfs_actor_restarts_total[15m]) > 0
+        # The series of a task appears with its first restart, which `increase` does not see.
+        expr: increase(dfs_actor_restarts_total[15m]) > 0 or (dfs_actor_restarts_total > 0 unless dfs_actor_restarts_total offset 15m)
         labels: {severity: ticket}
         annotations:
           problems: actor_restarts
           summary: "{{ $labels.actor }} on {{ $labels.instance }} failed and was restarted; see its log"
+      - alert: DfsRequestPanics
+        expr: increase(dfs_request_panics_total[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          problems: actor_restarts
+          summary: "a request to {{ $labels.instance }} failed because of a bug; see its log"
       - alert: DfsDiskDamaged
         expr: increase(dfs_chunks_damaged_total[1d]) + increase(dfs_chunk_read_errors_total[1d]) > 0
         labels: {severity: ticket}

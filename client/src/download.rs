@@ -157,7 +157,7 @@ impl FileReader {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let (scope, info, request) = (client.world.scope.clone(), file.clone(), request.clone());
         let remaining = spans.iter().map(|span| span.length).sum();
-        let task = scope.spawn(async move {
+        let task = scope.spawn_request(async move {
             let mut delivery = Delivery { pieces: sender, bytes: 0 };
             if let Err(error) = read_revision(&client, &info, known, &spans, &request, &mut delivery).await {
                 delivery.send(Err(error)).await;

@@ -134,7 +134,7 @@ impl ClientContext {
             None => transfer(self).await,
             Some(further) => {
                 let client = further.client.clone();
-                let task = further.thread.enter(|scope| scope.spawn(async move { transfer(&client).await }));
+                let task = further.thread.enter(|scope| scope.spawn_request(async move { transfer(&client).await }));
                 task.owned().await.unwrap_or(Err(TransferFailure::Stalled))
             }
         }?;

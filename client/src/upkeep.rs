@@ -1,11 +1,13 @@
 //! Keeps the certificate and the cluster file of a client up to date, in a cluster that signs certificates.
 
 use crate::cluster::ClusterFileStore;
+use dfs_core::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::OwnedTask;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,9 +30,15 @@ impl Upkeep {
             return None;
         }
         let renewer = Arc::new(Renewer::new(endpoint, seeds.to_vec())?);
-        let (renewing, following) = (renewer.clone(), follow_members(endpoint.clone(), file.clone()));
-        let task = async move { tokio::join!(biased; renewing.keep_valid(), following).0 };
-        let task = endpoint.world().scope.spawn(task).owned();
+
+        let start = {
+            let renewer = renewer.clone();
+            let endpoint = endpoint.clone();
+            let file = file.clone();
+            move || keep_up(renewer.clone(), endpoint.clone(), file.clone())
+        };
+        let task = endpoint.world().scope.spawn_restartable(TaskName::ClientUpkeep, start);
+
         Some(Upkeep { endpoint: endpoint.clone(), renewer, file, _task: task })
     }
 
@@ -47,11 +55,22 @@ impl Upkeep {
     }
 }
 
+/// Keeps the certificate valid, and the cluster file current.
+async fn keep_up(renewer: Arc<Renewer>, endpoint: Endpoint, file: Option<ClusterFileStore>) -> Infallible {
+    let Some(file) = file else { return renewer.keep_valid().await };
+
+    tokio::select! {
+        biased;
+        never = renewer.keep_valid() => never,
+        never = follow_members(endpoint, file) => never,
+    }
+}
+
 /// Saves the addresses of the metadata nodes whenever they change.
 ///
 /// Saving at exit is not enough: a mount or a mirror can outlive all nodes in its cluster file, and then be killed.
-async fn follow_members(endpoint: Endpoint, file: Option<ClusterFileStore>) {
-    let (Some(file), mut saved) = (file, Vec::new()) else { return };
+async fn follow_members(endpoint: Endpoint, file: ClusterFileStore) -> Infallible {
+    let mut saved = Vec::new();
     loop {
         sleep(SAVE_INTERVAL).await;
         let members = endpoint.members();

@@ -42,6 +42,7 @@ pub mod repair;
 pub mod resume;
 pub mod settings;
 pub mod slowness;
+pub mod task;
 pub mod time;
 pub mod token;
 pub mod traffic;

@@ -11,13 +11,16 @@ use crate::message::{
 };
 use crate::running::RunningCalls;
 use crate::secret::Secret;
+use crate::tree;
 use crate::volume_id::{SnapshotId, VolumeId, plain_name};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{LimitChange, QuotaChange, SnapshotAction, SnapshotInfo, SnapshotRefusal};
+use dfs_supervision::supervisor::DynamicChildren;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +36,7 @@ const FREEING_PAUSE: Duration = Duration::from_millis(200);
 
 /// Serves the provisioner, the resizer and the snapshotter. All its state is in the cluster.
 pub struct Controller {
-    secret: Secret,
+    secret: Arc<Secret>,
     running: RunningCalls,
 }
 
@@ -41,17 +44,17 @@ impl Controller {
     /// Serves calls on a Unix socket for ever, as the user of `secret`.
     ///
     /// # Errors
-    /// The socket cannot be created.
+    /// The socket cannot be created, or the supervisor fails.
     pub async fn serve(socket: &Path, secret: Secret) -> Result<(), Failure> {
-        let controller = Controller { secret, running: RunningCalls::default() };
-        tokio::select! {
-            biased;
-            ended = grpc::serve(socket, async |call| controller.handle(call).await) => ended,
-            never = controller.secret.watch() => never,
-        }
+        let secret = Arc::new(secret);
+        let controller = Arc::new(Controller { secret: secret.clone(), running: RunningCalls::default() });
+        let server = grpc::Server::bind(socket, move |call| controller.clone().handle(call))?;
+
+        let tree = tree::controller(&secret, server);
+        Err(tree::run(&secret.world, tree, Arc::default(), &DynamicChildren::default()).await)
     }
 
-    async fn handle(&self, call: Call) -> Result<Bytes, Status> {
+    async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
         match call.path.as_str() {
             ControllerGetCapabilities::PATH => {
                 let all = [

@@ -1,20 +1,25 @@
 //! Unary calls of gRPC over Unix sockets, which is all that CSI needs. See "gRPC over HTTP2" in the documents of gRPC.
 //!
 //! A call continues if its caller gives up. So a clone that takes longer than the caller's timeout still completes.
+//! Each call is a task, so a panic fails only that call.
 
 use crate::message::Method;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dfs_client::ClientError;
 use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_transport::world::Scope;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use prost::Message;
+use std::convert::Infallible;
 use std::fmt::{self, Display};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 
@@ -126,22 +131,40 @@ impl Call {
     }
 }
 
-/// Serves calls on a Unix socket for ever. Only this user can connect.
-pub(crate) async fn serve(socket: &Path, handle: impl AsyncFn(Call) -> Result<Bytes, Status>) -> Result<(), Failure> {
-    let listener = listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
-    tracing::info!(socket = %socket.display(), "serving");
-    let mut connections = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = connections.next() => {}
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => connections.push(serve_connection(stream, &handle)),
+/// Runs a call, and returns the encoded response.
+type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Bytes, Status>> + Send + Sync>;
+
+/// A Unix socket and the handler of its calls. Clones share the socket, so it stays open while the listener restarts.
+#[derive(Clone)]
+pub(crate) struct Server {
+    listener: Arc<UnixListener>,
+    handler: Handler,
+}
+
+impl Server {
+    /// Creates the socket. Only this user can connect.
+    pub(crate) fn bind<F>(socket: &Path, handle: impl Fn(Call) -> F + Send + Sync + 'static) -> Result<Server, Failure>
+    where
+        F: Future<Output = Result<Bytes, Status>> + Send + 'static,
+    {
+        let listener = listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
+        tracing::info!(socket = %socket.display(), "serving");
+
+        Ok(Server { listener: Arc::new(listener), handler: Arc::new(move |call| Box::pin(handle(call))) })
+    }
+
+    /// Accepts connections. They stay open if this future is dropped.
+    pub(crate) async fn accept(self, scope: Scope) -> Infallible {
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, _)) => {
+                    scope.spawn_request(serve_connection(stream, scope.clone(), self.handler.clone()));
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
-            },
+            }
         }
     }
 }
@@ -157,7 +180,7 @@ fn listen(socket: &Path) -> std::io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn serve_connection(stream: UnixStream, handle: &impl AsyncFn(Call) -> Result<Bytes, Status>) {
+async fn serve_connection(stream: UnixStream, scope: Scope, handler: Handler) {
     let Ok(mut connection) = h2::server::Builder::new().max_concurrent_streams(CALLS_MAX).handshake(stream).await
     else {
         return;
@@ -168,7 +191,7 @@ async fn serve_connection(stream: UnixStream, handle: &impl AsyncFn(Call) -> Res
             biased;
             Some(()) = calls.next() => {}
             accepted = connection.accept() => match accepted {
-                Some(Ok((request, sender))) => calls.push(serve_call(request, sender, handle)),
+                Some(Ok((request, sender))) => calls.push(serve_call(request, sender, &scope, &handler)),
                 _ => break,
             },
         }
@@ -177,14 +200,13 @@ async fn serve_connection(stream: UnixStream, handle: &impl AsyncFn(Call) -> Res
     while calls.next().await.is_some() {}
 }
 
-async fn serve_call(
-    request: Request<RecvStream>,
-    mut sender: SendResponse<Bytes>,
-    handle: &impl AsyncFn(Call) -> Result<Bytes, Status>,
-) {
+async fn serve_call(request: Request<RecvStream>, mut sender: SendResponse<Bytes>, scope: &Scope, handler: &Handler) {
     let path = request.uri().path().to_owned();
     let outcome = match receive(&mut request.into_body()).await {
-        Ok(message) => handle(Call { path: path.clone(), message }).await,
+        Ok(message) => {
+            let call = scope.spawn_request(handler(Call { path: path.clone(), message }));
+            call.await.unwrap_or_else(|_| Err(Code::INTERNAL.because("the call panicked; see the driver's log")))
+        }
         Err(status) => Err(status),
     };
     let (mut head, mut trailers) = (Response::new(()), HeaderMap::new());
@@ -259,5 +281,33 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
         Ok(0) => M::Response::decode(message?).map_err(|error| Code::INTERNAL.because(error)),
         Ok(code) => Err(Code(code).because(text("grpc-message"))),
         Err(_) => Err(lost(&"the response has no status")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::{NodeUnstageVolume, Probe};
+    use dfs_core::task::TaskName;
+    use dfs_transport::world::World;
+
+    #[tokio::test]
+    async fn a_panic_fails_only_its_call_and_is_counted() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("socket");
+        let scope = World::production("driver").scope;
+        let handle = |call: Call| async move {
+            assert_eq!(call.path, Probe::PATH, "on purpose");
+            crate::identity::handle(call).await
+        };
+        let server = Server::bind(&socket, handle).unwrap();
+        let _listener = scope.spawn_permanent(TaskName::CsiListener, server.accept(scope.clone()));
+
+        let status = call(&socket, &NodeUnstageVolume::default()).await.unwrap_err();
+        assert_eq!(status.code, Code::INTERNAL);
+
+        call(&socket, &Probe {}).await.unwrap();
+        assert_eq!(scope.task_statistics().request_panics, 1);
+        assert_eq!(scope.failure(), None);
     }
 }

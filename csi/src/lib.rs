@@ -20,6 +20,7 @@ mod node_plugin;
 mod probe;
 mod running;
 mod secret;
+mod tree;
 mod volume_id;
 
 pub use controller::Controller;

@@ -1,4 +1,4 @@
-//! Runs one mount process for each staged volume of a node, and starts it again if it dies.
+//! Runs one mount process for each staged volume of a node. Its actor fails if the process dies, and is restarted.
 //!
 //! The node plugin calls it with the two staging methods of CSI, so both can have different releases. It keeps each request in a file.
 //! After a restart it continues with those volumes that still have a mount, dead or alive.
@@ -9,25 +9,27 @@ use crate::message::{Method, NodeStageVolume, NodeUnstageVolume};
 use crate::probe::MountProbes;
 use crate::running::RunningCalls;
 use crate::secret::Secret;
+use crate::tree;
 use crate::volume_id::VolumeId;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::{self, blocking};
-use dfs_core::backoff::Backoff;
 use dfs_mount::{MountPoint, MountStatus};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use dfs_supervision::supervisor::{DynamicChildren, TreeStatus};
+use dfs_transport::lock::Mutex;
 use prost::Message;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The time between two checks of a mount.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pauses between the tries to start a mount again.
-const RESTART_BACKOFF: Backoff = Backoff::new(1_000, 30_000);
 /// How long one call to unstage waits for files that are not stored yet.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const STORE_PAUSE: Duration = Duration::from_millis(100);
@@ -36,41 +38,44 @@ const RECORD_EXTENSION: &str = "volume";
 
 /// Owns the mount processes of one node.
 pub struct Mounter {
-    secret: Secret,
+    pub(crate) secret: Arc<Secret>,
     /// The path of `dfs-cli`.
     program: PathBuf,
     /// The directory with the requests of the staged volumes.
     records: PathBuf,
     /// The staged volumes, by the source of their mounts.
-    volumes: RefCell<BTreeMap<String, StagedVolume>>,
+    volumes: Mutex<BTreeMap<String, Arc<StagedVolume>>>,
+    volume_actors: DynamicChildren,
+    actors: Arc<TreeStatus>,
+    mount_table: watch::Sender<Vec<MountPoint>>,
     running: RunningCalls,
+    /// True once the process only waits for its mounts to store their files.
+    is_stopping: AtomicBool,
     probes: MountProbes,
 }
 
-#[derive(Clone, Debug)]
-struct StagedVolume {
+/// A volume that should be mounted. It outlives the restarts of its actor.
+#[derive(Debug)]
+pub(crate) struct StagedVolume {
     request: NodeStageVolume,
-    staging: Staging,
-    /// When it is checked next; absent while it is checked.
-    due: Option<Instant>,
-    /// The number of starts that have failed in a row.
-    failures: u32,
-    /// Why the last check has failed. The log has each cause once.
-    fault: Option<Status>,
-    covered: CoveredMounts,
+    pub(crate) staging: Staging,
+    covered: Mutex<CoveredMounts>,
+}
+
+/// What a check of a volume found.
+enum VolumeFault {
+    /// The mount process exited.
+    Exited,
+    /// The mount process cannot start.
+    CannotStart(Status),
+    /// A restart would not help: the mount hangs, or a pod's dead mount cannot be covered.
+    Degraded(Status),
 }
 
 impl StagedVolume {
-    fn new(request: NodeStageVolume) -> Result<StagedVolume, Status> {
+    fn new(request: NodeStageVolume) -> Result<Arc<StagedVolume>, Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        Ok(StagedVolume {
-            request,
-            staging,
-            due: Some(Instant::now()),
-            failures: 0,
-            fault: None,
-            covered: CoveredMounts::new(),
-        })
+        Ok(Arc::new(StagedVolume { request, staging, covered: Mutex::default() }))
     }
 
     fn options(&self) -> Result<MountOptions, Status> {
@@ -85,7 +90,7 @@ impl Mounter {
     ///
     /// # Errors
     /// That directory cannot be created or read.
-    pub fn new(secret: Secret, program: PathBuf, records: PathBuf) -> Result<Mounter, Failure> {
+    pub fn new(secret: Secret, program: PathBuf, records: PathBuf) -> Result<Arc<Mounter>, Failure> {
         let (mut volumes, table) = (BTreeMap::new(), MountPoint::all());
         let mut read = || -> std::io::Result<()> {
             std::fs::create_dir_all(&records)?;
@@ -106,26 +111,41 @@ impl Mounter {
             Ok(())
         };
         read().map_err(|cause| Failure::local_file("read", &records, &cause))?;
-        let (running, probes) = Default::default();
-        Ok(Mounter { secret, program, records, volumes: volumes.into(), running, probes })
+
+        Ok(Arc::new(Mounter {
+            secret: Arc::new(secret),
+            program,
+            records,
+            volumes: Mutex::new(volumes),
+            volume_actors: DynamicChildren::default(),
+            actors: Arc::default(),
+            mount_table: watch::Sender::new(table),
+            running: RunningCalls::default(),
+            is_stopping: AtomicBool::new(false),
+            probes: MountProbes::default(),
+        }))
     }
 
     /// Serves the node plugin on a Unix socket, and watches the mounts, for ever.
     ///
     /// # Errors
-    /// The socket cannot be created.
-    pub async fn serve(&self, socket: &Path) -> Result<(), Failure> {
-        tokio::select! {
-            biased;
-            ended = grpc::serve(socket, async |call| self.handle(call).await) => ended,
-            never = self.watch() => never,
-            never = self.secret.watch() => never,
-        }
+    /// The socket cannot be created, or the supervisor fails.
+    pub async fn serve(self: &Arc<Self>, socket: &Path) -> Result<(), Failure> {
+        let mounter = self.clone();
+        let server = grpc::Server::bind(socket, move |call| mounter.clone().handle(call))?;
+
+        Err(tree::run(&self.secret.world, tree::mounter(self, server), self.actors.clone(), &self.volume_actors).await)
+    }
+
+    pub(crate) fn staged_volumes(&self) -> Vec<Arc<StagedVolume>> {
+        self.volumes.lock().values().cloned().collect()
     }
 
     /// Waits until all mounts have stored their files. The mounts end with the container of this process.
     pub async fn wait_until_stored(&self) {
-        let all = Vec::from_iter(self.volumes.borrow().values().map(|volume| volume.staging.clone()));
+        self.is_stopping.store(true, Ordering::Relaxed);
+
+        let all = Vec::from_iter(self.volumes.lock().values().map(|volume| volume.staging.clone()));
         for staging in all {
             while let Err(status) = self.check_stored(&staging).await {
                 tracing::warn!(path = %staging.path.display(), "{status}");
@@ -133,35 +153,50 @@ impl Mounter {
         }
     }
 
-    async fn handle(&self, call: Call) -> Result<Bytes, Status> {
-        match call.path.as_str() {
+    async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
+        let reply = match call.path.as_str() {
             NodeStageVolume::PATH => call.run(async |request: NodeStageVolume| self.stage(request).await).await,
             NodeUnstageVolume::PATH => call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await,
             _ => crate::identity::handle(call).await,
+        };
+
+        // Calls outlive the listener. Do not confirm a new mount that nobody waits for before the exit.
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(Code::UNAVAILABLE.because("the mounter is shutting down"));
         }
+        reply
     }
 
     fn record_of(&self, staging: &Staging) -> PathBuf {
         self.records.join(&staging.source).with_extension(RECORD_EXTENSION)
     }
 
-    async fn stage(&self, request: NodeStageVolume) -> Result<(), Status> {
+    async fn stage(self: &Arc<Self>, request: NodeStageVolume) -> Result<(), Status> {
         let volume = StagedVolume::new(request)?;
         let (options, record) = (volume.options()?, self.record_of(&volume.staging));
         let _turn = self.running.begin(&volume.request.staging_target_path)?;
-        let earlier = self.volumes.borrow().get(&volume.staging.source).map(StagedVolume::options).transpose()?;
+        let earlier = self.volumes.lock().get(&volume.staging.source).map(|earlier| earlier.options()).transpose()?;
         if earlier.as_ref().is_some_and(|earlier| *earlier != options) {
             return Err(Code::ALREADY_EXISTS.because("the volume is mounted on this node with other options"));
         }
         // Write the record before mounting, so that no mount is without a record.
         local_file::replace(&record, &volume.request.encode_to_vec(), 0o600)?;
         let started = self.start_unless_live(&volume).await;
-        if started.is_ok() || earlier.is_some() || !volume.staging.mounts(&MountPoint::all()).is_empty() {
-            self.volumes.borrow_mut().entry(volume.staging.source.clone()).or_insert(volume);
+        if earlier.is_some() {
+            return started;
+        }
+
+        if started.is_ok() || !volume.staging.mounts(&MountPoint::all()).is_empty() {
+            self.add_volume(volume);
         } else {
             let _ = std::fs::remove_file(record);
         }
         started
+    }
+
+    fn add_volume(self: &Arc<Self>, volume: Arc<StagedVolume>) {
+        self.volumes.lock().insert(volume.staging.source.clone(), volume.clone());
+        self.volume_actors.add(tree::volume_actor(self.clone(), volume));
     }
 
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
@@ -170,7 +205,8 @@ impl Mounter {
         self.check_stored(&staging).await?;
         ignore_absence(std::fs::remove_file(&record))
             .map_err(|cause| Failure::local_file("delete", &record, &cause))?;
-        self.volumes.borrow_mut().remove(&staging.source);
+        self.volumes.lock().remove(&staging.source);
+        self.volume_actors.remove(&staging.source);
         // The process ends when the kernel has closed its last mount.
         blocking(&self.secret.world, move || binding::detach(&staging.path)).await??;
         tracing::info!(volume = request.volume_id, "unmounted a volume");
@@ -197,58 +233,80 @@ impl Mounter {
         }
     }
 
-    /// Checks each volume regularly. One whose mount hangs does not delay the others.
-    async fn watch(&self) -> ! {
-        let (mut checks, mut ticks) = (FuturesUnordered::new(), tokio::time::interval(CHECK_INTERVAL));
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    /// Reads the table of mounts regularly, once for all volumes.
+    pub(crate) async fn publish_mount_tables(self: Arc<Self>) -> Infallible {
         loop {
-            tokio::select! {
-                biased;
-                Some(()) = checks.next() => {}
-                _ = ticks.tick() => {
-                    let table = MountPoint::all();
-                    for volume in self.volumes.borrow_mut().values_mut() {
-                        if volume.due.take_if(|due| *due <= Instant::now()).is_some() {
-                            checks.push(self.check(volume.clone(), volume.staging.mounts(&table)));
-                        }
-                    }
-                }
-            }
+            sleep(CHECK_INTERVAL).await;
+            self.mount_table.send_replace(MountPoint::all());
         }
     }
 
-    /// Revives a volume unless all its `mounts` are alive.
-    async fn check(&self, volume: StagedVolume, mounts: Vec<MountPoint>) {
-        let (world, staging) = (&self.secret.world, &volume.staging);
+    /// Mounts a volume unless its mount is alive, and then checks it regularly.
+    ///
+    /// Returns the reason when the mount process has exited or cannot start. The process does not depend on this task.
+    pub(crate) async fn run_volume(self: Arc<Self>, volume: Arc<StagedVolume>) -> String {
+        let volume_id = &volume.request.volume_id;
+        let mut tables = self.mount_table.subscribe();
+        let mut mounts = volume.staging.mounts(&MountPoint::all());
+        let mut was_live = false;
+        let mut last_fault = None;
+
+        loop {
+            match self.check(&volume, mounts, &mut was_live).await {
+                Ok(()) => last_fault = None,
+                Err(VolumeFault::Exited) => return format!("the mount process of {volume_id} exited"),
+                Err(VolumeFault::CannotStart(status)) => {
+                    return format!("the volume {volume_id} does not work: {status}");
+                }
+                Err(VolumeFault::Degraded(status)) => {
+                    if last_fault.as_ref() != Some(&status) {
+                        tracing::warn!(volume = volume_id, "a volume does not work: {status}");
+                    }
+                    last_fault = Some(status);
+                }
+            }
+
+            // Wait for a table that is newer than the changes of this check.
+            tables.mark_unchanged();
+            tables.changed().await.expect("the mounter keeps the channel open");
+            mounts = volume.staging.mounts(&tables.borrow());
+        }
+    }
+
+    /// Repairs a volume unless all its `mounts` are alive. Once the volume `was_live`, a restart is left to the supervisor.
+    async fn check(
+        &self,
+        volume: &Arc<StagedVolume>,
+        mounts: Vec<MountPoint>,
+        was_live: &mut bool,
+    ) -> Result<(), VolumeFault> {
+        let world = &self.secret.world;
+        let staging = &volume.staging;
+
         let is_sound = move |staging: &Staging| {
-            Ok(mounts.iter().any(|it| it.path() == staging.path) && !mounts.iter().any(is_dead))
+            Ok(mounts.iter().any(|mount| mount.path() == staging.path) && !mounts.iter().any(is_dead))
         };
-        let (mut failures, mut covered) = (0, volume.covered.clone());
-        let revive = async {
-            if self.probes.run(world, staging, is_sound).await? {
-                return Ok(());
-            }
-            // Do nothing if another call is working on the volume, or has unstaged it meanwhile.
-            let turn = self.running.begin(&volume.request.staging_target_path);
-            if turn.is_err() || !self.volumes.borrow().contains_key(&staging.source) {
-                return Ok(());
-            }
-            self.start_unless_live(&volume).await.inspect_err(|_| failures = volume.failures.saturating_add(1))?;
-            let mut known = covered.clone();
-            let cover = move |staging: &Staging| Ok((staging.cover_dead_mounts(&mut known), known));
-            let (outcome, known) = self.probes.run(world, staging, cover).await?;
-            covered = known;
-            outcome
-        };
-        let fault = revive.await.err();
-        if let Some(status) = fault.as_ref().filter(|_| fault != volume.fault) {
-            tracing::warn!(volume = volume.request.volume_id, "a volume does not work: {status}");
+        if self.probes.run(world, staging, is_sound).await.map_err(VolumeFault::Degraded)? {
+            *was_live = true;
+            return Ok(());
         }
-        let pause = if failures > 0 { RESTART_BACKOFF.after(failures, world.entropy.number()) } else { Duration::ZERO };
-        if let Some(present) = self.volumes.borrow_mut().get_mut(&staging.source) {
-            (present.due, present.failures, present.fault) = (Some(Instant::now() + pause), failures, fault);
-            present.covered = covered;
+
+        // Do nothing if a call is working on the volume, or has unstaged it meanwhile.
+        let Ok(_turn) = self.running.begin(&volume.request.staging_target_path) else { return Ok(()) };
+        if !self.volumes.lock().get(&staging.source).is_some_and(|present| Arc::ptr_eq(present, volume)) {
+            return Ok(());
         }
+
+        if !*was_live {
+            self.start_unless_live(volume).await.map_err(VolumeFault::CannotStart)?;
+            *was_live = true;
+        } else if !self.probes.run(world, staging, Staging::is_live).await.map_err(VolumeFault::Degraded)? {
+            return Err(VolumeFault::Exited);
+        }
+
+        let volume = volume.clone();
+        let cover = move |staging: &Staging| staging.cover_dead_mounts(&mut volume.covered.lock());
+        self.probes.run(world, staging, cover).await.map_err(VolumeFault::Degraded)
     }
 
     async fn start_unless_live(&self, volume: &StagedVolume) -> Result<(), Status> {
@@ -293,3 +351,6 @@ impl Mounter {
         if std::fs::File::options().append(true).open(&own).is_ok() { own } else { self.secret.state.join("mount.log") }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,15 +8,18 @@ use crate::message::{
 };
 use crate::probe::MountProbes;
 use crate::running::RunningCalls;
+use crate::tree;
 use crate::volume_id::VolumeId;
 use bytes::Bytes;
 use dfs_client::World;
 use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::blocking;
 use dfs_mount::MountPoint;
+use dfs_supervision::supervisor::DynamicChildren;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const STAGE_UNSTAGE_VOLUME: i32 = 1;
 const GET_VOLUME_STATS: i32 = 2;
@@ -43,20 +46,22 @@ impl NodePlugin {
     /// Serves calls on a Unix socket for ever. `name` is that of the node, and `mounter` the socket of its mounter.
     ///
     /// # Errors
-    /// The socket cannot be created.
+    /// The socket cannot be created, or the supervisor fails.
     pub async fn serve(world: &World, socket: &Path, name: String, mounter: PathBuf) -> Result<(), Failure> {
-        let plugin = NodePlugin {
+        let plugin = Arc::new(NodePlugin {
             world: world.clone(),
             name,
             mounter,
             running: RunningCalls::default(),
             probes: MountProbes::default(),
             cluster_probes: MountProbes::default(),
-        };
-        grpc::serve(socket, async |call| plugin.handle(call).await).await
+        });
+        let server = grpc::Server::bind(socket, move |call| plugin.clone().handle(call))?;
+
+        Err(tree::run(world, tree::node_plugin(world, server), Arc::default(), &DynamicChildren::default()).await)
     }
 
-    async fn handle(&self, call: Call) -> Result<Bytes, Status> {
+    async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
         match call.path.as_str() {
             NodeGetCapabilities::PATH => {
                 let all = [

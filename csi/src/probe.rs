@@ -4,18 +4,17 @@ use crate::binding::Staging;
 use crate::grpc::{Code, Status};
 use dfs_client::World;
 use dfs_client::local_file::blocking;
-use std::cell::RefCell;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 
 /// A mount process that does not respond for this long is stopped or stuck. It does not need the cluster to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs one probe at a time for each staged volume. So a stuck mount blocks one thread, however often it is asked.
 #[derive(Debug, Default)]
-pub(crate) struct MountProbes(RefCell<BTreeMap<String, Arc<Mutex<()>>>>);
+pub(crate) struct MountProbes(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
 impl MountProbes {
     /// Runs `probe`, which may block, on another thread.
@@ -25,9 +24,8 @@ impl MountProbes {
         staging: &Staging,
         probe: impl FnOnce(&Staging) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        self.0.borrow_mut().retain(|_, lock| Arc::strong_count(lock) > 1);
-        let (lock, owned) =
-            (Arc::clone(self.0.borrow_mut().entry(staging.source.clone()).or_default()), staging.clone());
+        self.0.lock().retain(|_, lock| Arc::strong_count(lock) > 1);
+        let (lock, owned) = (Arc::clone(self.0.lock().entry(staging.source.clone()).or_default()), staging.clone());
         let run = async {
             let turn = lock.lock_owned().await;
             blocking(world, move || (probe(&owned), turn).0).await?

@@ -9,9 +9,12 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::{remaining, utc};
 use dfs_client::{Client, ClientError, ClientSettings, World, local_file};
-use std::cell::RefCell;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::Scope;
+use std::convert::Infallible;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The log has warnings from this long before the certificate of the Secret expires.
@@ -26,8 +29,16 @@ pub struct Secret {
     path: PathBuf,
     /// The directory for the copies.
     pub(crate) state: PathBuf,
-    /// The present copy, and its client.
-    present: RefCell<Option<(PathBuf, Client)>>,
+    present: Mutex<Option<SecretCopy>>,
+}
+
+/// A private copy of the Secret, and its client.
+#[derive(Clone)]
+struct SecretCopy {
+    path: PathBuf,
+    client: Client,
+    /// Owns the client's tasks. If one fails, the next call gets a new client, and the process continues.
+    scope: Scope,
 }
 
 impl Secret {
@@ -40,7 +51,7 @@ impl Secret {
         let state = created
             .and_then(|()| state.canonicalize())
             .map_err(|cause| Failure::local_file("create", &state, &cause))?;
-        Ok(Secret { world: world.clone(), path, state, present: RefCell::default() })
+        Ok(Secret { world: world.clone(), path, state, present: Mutex::default() })
     }
 
     pub(crate) fn client(&self) -> Result<Client, Status> {
@@ -59,21 +70,29 @@ impl Secret {
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
         let text = std::fs::read(&self.path).map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
         let copy = self.state.join(format!("client-{}.toml", digest(&text)));
-        if let Some(present) = self.present.borrow().as_ref().filter(|(path, _)| *path == copy) {
-            return Ok(present.clone());
+
+        let present = self.present.lock().clone();
+        if let Some(present) = present.filter(|present| present.path == copy) {
+            match present.scope.failure() {
+                None => return Ok((copy, present.client)),
+                Some(failure) => tracing::warn!(reason = %failure, "replacing a failed client"),
+            }
         }
+
         ClusterFile::find(&self.path).map_err(ClientError::from)?;
         if !copy.exists() {
             local_file::replace(&copy, &text, 0o600)?;
         }
+
+        let scope = self.world.scope.with_new_owner();
         let settings = ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
-        let client = Client::from_file(&self.world, &copy, settings)?;
-        self.present.replace(Some((copy.clone(), client.clone())));
+        let client = Client::from_file(&self.world.with_scope(scope.clone()), &copy, settings)?;
+        *self.present.lock() = Some(SecretCopy { path: copy.clone(), client: client.clone(), scope });
         Ok((copy, client))
     }
 
     /// Warns regularly if the Secret is wrong, or expires soon. A new pod starts with that certificate, not with a renewed one.
-    pub(crate) async fn watch(&self) -> ! {
+    pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
         loop {
             match self.open().map(|_| expiry(&self.path)) {
                 Err(status) => tracing::warn!("{status}"),

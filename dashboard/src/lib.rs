@@ -11,6 +11,7 @@ mod access;
 mod chunk_map;
 mod growth;
 mod history;
+mod listener;
 mod lookup;
 mod observation;
 mod page;
@@ -20,11 +21,12 @@ mod server;
 mod usage_map;
 
 use access::Gate;
-use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, World};
+use dfs_transport::world::Scope;
 use lookup::Lookups;
 use poller::Poller;
 use server::Site;
+use std::convert::Infallible;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -56,11 +58,10 @@ impl Dashboard {
     }
 
     /// Polls the cluster and serves pages until the future is dropped.
-    pub async fn serve(self, listener: TcpListener) -> Result<(), Failure> {
-        let served = tokio::select! {
-            served = axum::serve(listener, self.site.router()).into_future() => served,
+    pub async fn serve(self, scope: &Scope, listener: TcpListener) -> Infallible {
+        tokio::select! {
+            never = listener::serve(scope, listener, self.site.router()) => never,
             never = self.poller.run() => match never {},
-        };
-        served.map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot serve the dashboard: {cause}")))
+        }
     }
 }

@@ -54,7 +54,7 @@ impl<T: Send + Sync + 'static> Batcher<T> {
             items
         };
         let (next, turn, waits) = (self.next.clone(), self.turn.clone(), self.waits);
-        self.scope.spawn(async move {
+        self.scope.spawn_request(async move {
             let mut turn = timeout(waits.turn, turn.lock()).await;
             if let Ok(last) = &mut turn
                 && !waits.items.is_zero()

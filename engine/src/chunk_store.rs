@@ -74,6 +74,7 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkId, ClusterIdentity, Epoch, GroupIndex, StoreId};
 use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::token::StoreKey;
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_core::wire::metadata::StorageLoad;
@@ -82,6 +83,8 @@ use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use flush::WriteLanes;
 use identity::Identity;
 use records::StoredRecords;
+use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -284,9 +287,9 @@ impl ChunkStore {
             Ok((Arc::new(WriteLanes::new(stored, sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
         };
         let (lanes, membership, may_have_lost) = scope_blocking(scope, work).await?;
-        let housekeeping = scope.spawn(keep_house(Arc::downgrade(&lanes))).owned();
-        let compacting = scope.spawn(compaction::compact(Arc::downgrade(&lanes))).owned();
-        let watching = scope.spawn(hang::watch(Arc::downgrade(&lanes))).owned();
+        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, keep_house(Arc::downgrade(&lanes)));
+        let compacting = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&lanes)));
+        let watching = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&lanes)));
         Ok(ChunkStore {
             stored: lanes.stored.clone(),
             lanes,
@@ -465,11 +468,11 @@ impl ChunkStore {
 
 /// Background task of a chunk store: regularly updates the known free disk space, and saves a checkpoint of the index
 /// when one is due.
-async fn keep_house(lanes: Weak<WriteLanes>) {
+async fn keep_house(lanes: Weak<WriteLanes>) -> Infallible {
     let mut saved = Instant::now();
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
-        let Some(lanes) = lanes.upgrade() else { return };
+        let Some(lanes) = lanes.upgrade() else { return pending().await };
         let stored = &lanes.stored;
         let now = Instant::now();
         let looking = stored.clone();
@@ -479,10 +482,8 @@ async fn keep_house(lanes: Weak<WriteLanes>) {
         let has_changed = unsaved > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
         if unsaved >= CHECKPOINT_BYTES || has_changed && now.saturating_duration_since(saved) >= CHECKPOINT_INTERVAL {
             let saving = stored.clone();
-            let outcome = lanes.flushes.run(move || saving.save_checkpoint()).await;
-            if outcome != Ok(Ok(())) {
-                return;
-            }
+            // An error marks the whole store as failed, which ends the node.
+            let _ = lanes.flushes.run(move || saving.save_checkpoint()).await;
             saved = now;
         }
     }

@@ -189,7 +189,7 @@ impl BodyReceiver {
         };
         let hashing = match piece.len() {
             ..=HASH_INLINE_BYTES => Hashing::Idle(hash()),
-            _ => Hashing::Running(self.scope.spawn(async move { scope.blocking(hash).await.ok() }).owned()),
+            _ => Hashing::Running(self.scope.spawn_request(async move { scope.blocking(hash).await.ok() }).owned()),
         };
         if self.missing > 0 {
             self.hashing = Some(hashing);

@@ -36,5 +36,5 @@ mod tls;
 
 pub use access_log::ACCESS_TARGET;
 pub use gateway::{Gateway, GatewayOptions, client_settings};
-pub use server::Server;
+pub use server::{DescribeActors, MetricsServer, Server};
 pub use tls::{TlsCertificate, TlsError, TlsFiles};

@@ -1,8 +1,9 @@
 //! The metrics of a gateway, for Prometheus. No label has a value that a client chooses.
 
 use crate::gateway::Gateway;
+use dfs_core::wire::metadata::ActorInfo;
 use prometheus_client::encoding::text;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -18,7 +19,7 @@ pub(crate) struct Metrics {
     received: Counter,
     sent: Counter,
     /// The number of open connections.
-    pub(crate) connections: Gauge,
+    pub(crate) connections: dfs_transport::gauge::Gauge,
 }
 
 impl Metrics {
@@ -29,7 +30,7 @@ impl Metrics {
             durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 4.0, 10))),
             received: Counter::default(),
             sent: Counter::default(),
-            connections: Gauge::default(),
+            connections: dfs_transport::gauge::Gauge::default(),
         }
     }
 
@@ -43,18 +44,40 @@ impl Metrics {
 }
 
 /// Returns all metrics of a gateway in the OpenMetrics text format.
-pub(crate) fn encode(gateway: &Gateway) -> String {
-    let (metrics, mut registry) = (&gateway.metrics, Registry::with_prefix("dfs_s3"));
+pub(crate) fn encode(gateway: &Gateway, actors: &[ActorInfo], request_panics: u64) -> String {
+    let mut registry = Registry::with_prefix("dfs");
+    register_supervision(&mut registry, actors, request_panics);
+    register_s3(registry.sub_registry_with_prefix("s3"), gateway);
+
+    let mut encoded = String::new();
+    text::encode(&mut encoded, &registry).expect("a string takes any text");
+    encoded
+}
+
+/// Adds the metrics that nodes have too, so that the same alarms cover gateways.
+fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_panics: u64) {
+    let restarts = Family::<Labels<1>, Counter>::default();
+    let running = Family::<Labels<1>, Gauge>::default();
+    for actor in actors {
+        let labels = [("actor", actor.name.clone())];
+        restarts.get_or_create(&labels).inc_by(actor.restarts);
+        running.get_or_create(&labels).set(actor.running.into());
+    }
+
+    registry.register("actor_restarts", "Restarts of failed actors", restarts);
+    registry.register("actor_running", "1 if the actor runs", running);
+    registry.register("request_panics", "Requests that failed because of a bug", ConstCounter::new(request_panics));
+}
+
+fn register_s3(registry: &mut Registry, gateway: &Gateway) {
+    let metrics = &gateway.metrics;
     let gauge = |value: u64| ConstGauge::new(value as i64);
     registry.register("requests", "Finished requests by operation and HTTP status", metrics.requests.clone());
     registry.register("request_duration_seconds", "Time until the end of the response", metrics.durations.clone());
     registry.register("received_bytes", "Bytes in the bodies of finished requests", metrics.received.clone());
     registry.register("sent_bytes", "Bytes in the bodies of finished responses", metrics.sent.clone());
-    registry.register("connections", "Open connections", metrics.connections.clone());
+    registry.register("connections", "Open connections", gauge(metrics.connections.value() as u64));
     registry.register("running_requests", "Requests that are being served", gauge(gateway.requests.used()));
     registry.register("reserved_memory_bytes", "Memory that transfers have reserved", gauge(gateway.memory.used()));
     registry.register("key_fetches", "Requests to the leader for access keys", gateway.keys.fetches.clone());
-    let mut encoded = String::new();
-    text::encode(&mut encoded, &registry).expect("a string takes any text");
-    encoded
 }

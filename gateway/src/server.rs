@@ -12,8 +12,8 @@ use crate::limit::{HEAD_BYTES_MAX, IDLE_WHEN_CROWDED, STALL, STOP_TIME};
 use crate::metrics;
 use crate::tls::TlsCertificate;
 use dfs_client::{Client, World};
-use dfs_core::wire::metadata::AccessKeyInfo;
-use futures_util::stream::{self, StreamExt};
+use dfs_core::wire::metadata::{AccessKeyInfo, ActorInfo};
+use dfs_transport::world::Scope;
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
@@ -62,7 +62,7 @@ impl Server {
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}
-            () = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => {}
+            never = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => match never {},
         }
         stopping.send_replace(true);
         if timeout(STOP_TIME, stopping.closed()).await.is_err() {
@@ -75,16 +75,16 @@ impl Server {
         listener: TcpListener,
         tls: Option<TlsAcceptor>,
         stopping: &watch::Sender<bool>,
-    ) {
+    ) -> Infallible {
         loop {
             let (stream, peer) = accept(&listener).await;
-            let (place, connections) = (self.place().await, self.gateway.metrics.connections.clone());
+            let place = self.place().await;
+            let open_connection = self.gateway.metrics.connections.enter();
+
             let serving = connection::serve(Arc::clone(self), stream, peer, tls.clone(), stopping.subscribe());
-            self.world.scope.spawn(async move {
-                connections.inc();
+            self.world.scope.spawn_request(async move {
+                let _held = (open_connection, place);
                 serving.await;
-                connections.dec();
-                drop(place);
             });
         }
     }
@@ -101,23 +101,50 @@ impl Server {
     }
 }
 
-impl Gateway {
+/// Returns the current state of the actors of the gateway's process.
+pub type DescribeActors = Arc<dyn Fn() -> Vec<ActorInfo> + Send + Sync>;
+
+/// Serves the metrics of a gateway.
+#[derive(Clone)]
+pub struct MetricsServer {
+    /// The gateway.
+    pub gateway: Arc<Gateway>,
+    /// Runs a task for each request.
+    pub scope: Scope,
+    /// The source of the metrics about restarts.
+    pub actors: DescribeActors,
+}
+
+impl MetricsServer {
     /// Serves `/metrics` over HTTP, until the future is dropped.
-    pub async fn serve_metrics(self: Arc<Self>, listener: TcpListener) {
+    pub async fn serve(self, listener: Arc<TcpListener>) -> Infallible {
+        let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
+
+        loop {
+            let permit = permits.clone().acquire_owned().await;
+            let (stream, _) = accept(&listener).await;
+
+            let server = self.clone();
+            self.scope.spawn_request(async move {
+                let _permit = permit;
+                server.serve_scrape(stream).await;
+            });
+        }
+    }
+
+    async fn serve_scrape(&self, stream: TcpStream) {
         let respond = |request: Request<_>| {
             let mut response = plain(StatusCode::NOT_FOUND, "see /metrics\n".to_owned());
             if request.uri().path() == "/metrics" {
-                response = plain(StatusCode::OK, metrics::encode(&self));
+                let request_panics = self.scope.task_statistics().request_panics;
+                response = plain(StatusCode::OK, metrics::encode(&self.gateway, &(self.actors)(), request_panics));
                 response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
             }
             std::future::ready(Ok::<_, Infallible>(response))
         };
-        let streams = stream::repeat(()).then(|()| accept(&listener));
-        let serving = streams.for_each_concurrent(SCRAPES_MAX, |(stream, _)| {
-            let scrape = http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
-            async move { drop(timeout(STALL, scrape).await) }
-        });
-        serving.await;
+
+        let scrape = http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
+        let _ = timeout(STALL, scrape).await;
     }
 }
 

@@ -8,6 +8,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,12 +89,12 @@ impl TlsCertificate {
     }
 
     /// Reads the files regularly, until the future is dropped. While they are unusable, the last certificate stays.
-    pub async fn reload(self: Arc<Self>, scope: Scope) {
+    pub async fn reload(self: Arc<Self>, scope: Scope) -> Infallible {
         let mut was_usable = true;
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let files = self.files.clone();
-            let Ok(read) = scope.blocking(move || files.read()).await else { return };
+            let Ok(read) = scope.blocking(move || files.read()).await else { continue };
             if let (Err(error), true) = (&read, std::mem::replace(&mut was_usable, read.is_ok())) {
                 tracing::warn!(%error, "keeping the old TLS certificate");
             }

@@ -5,13 +5,17 @@
 //! mirror-INODE.target.toml   for the own cluster; it is written last, and the service runs a process for each such file
 //! ```
 
+mod tree;
+
+pub use tree::{Connector, SupervisedMirror};
+
 use crate::directory::MachineDirectory;
 use crate::join::{earlier_key, join_user};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
     Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner, Mirrors,
-    RoundProgress, TargetOptions,
+    RoundLimits, RoundProgress, TargetOptions,
 };
 use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
 use dfs_transport::world::World;
@@ -72,13 +76,23 @@ impl MachineDirectory {
 
 /// Runs a mirror until its user is removed, and then deletes its client files.
 pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Result<(), Failure> {
-    let (host, path) = (machine.read()?.name, machine.mirror_file(root, TARGET));
-    let target = Client::from_file(world, &path, ClientSettings::default())?;
-    let connect = |settings| Client::from_file(world, &machine.mirror_file(root, SOURCE), settings);
-    MirrorRunner::new(&target, root, &host, &connect).run().await;
+    let connector = |side| -> Connector {
+        let path = machine.mirror_file(root, side);
+        Box::new(move |world, settings| Client::from_file(world, &path, settings))
+    };
+    let mirror = SupervisedMirror {
+        root,
+        host: machine.read()?.name,
+        connect_source: connector(SOURCE),
+        connect_target: connector(TARGET),
+        limits: RoundLimits::default(),
+        verification_interval: None,
+    };
+    let revoked_key = mirror.run(world).await?;
+
     // Delete the client files only if they still have this key: `mirror add` may have replaced them for a new mirror.
     let _lock = machine.lock().await?;
-    if Client::from_file(world, &path, ClientSettings::default())?.key_id() == target.key_id() {
+    if connector(TARGET)(world, ClientSettings::default())?.key_id() == revoked_key {
         tracing::info!("the key of the mirror is revoked, so its client files are deleted");
         machine.forget_mirror(root)?;
     }

@@ -1,23 +1,22 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
+pub mod background;
 pub mod environment;
 pub mod gateway;
 mod service_disk;
 mod watchdog;
 
-use dfs_nodes::fault::NodeFault;
 pub use service_disk::ServiceDisk;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::interrupt::Interrupt;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::build::Build;
 use dfs_nodes::fault::FaultSwitch;
+use dfs_nodes::logging::Repeats;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, InitialiseCluster, InitialiseError, Node, StartError};
-use dfs_transport::world::Scope;
+use dfs_transport::world::{Scope, World};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -36,26 +35,34 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
 }
 
-/// Runs a node until a signal stops it or the node fails. `background` runs as long as the node.
+/// Runs a node until a signal stops it or the node fails.
 pub async fn run(
     settings: NodeSettings,
     disk: Option<&ServiceDisk>,
     initialisation: Option<InitialiseCluster>,
     build: Build,
-    background: impl Future<Output = ()> + Send + 'static,
+    repeats: Repeats,
 ) -> Result<(), Failure> {
-    let (mut interrupt, mut tasks) = (Interrupt::listen()?, Vec::new());
+    let mut interrupt = Interrupt::listen()?;
     let fault_file = disk.and_then(|disk| Some(disk.home.as_ref()?.join(crate::local::FAULT)));
+
+    let mut tasks = Vec::new();
     let open = |settings: &NodeSettings| {
         let mut environment = environment::open(settings, build)?;
         let scope = environment.world.scope.clone();
-        tasks.extend(
-            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned()),
-        );
-        tasks.push(scope.spawn(background).owned());
+
+        tasks.push(background::report_repeats(&scope, repeats));
+        if let Some(path) = fault_file {
+            let switch = FaultSwitch::install(&mut environment);
+            tasks.push(background::follow_faults(&scope, path, move |fault| switch.set(fault))?);
+        }
         Ok(environment)
     };
-    watchdog::watch(operate(settings, disk, initialisation, open, async || interrupt.received().await)).await
+
+    // Give the watchdog its own scope: it also covers the opening of the disk, when the node has none yet.
+    let watchdog_scope = World::production("watchdog").scope;
+    let node = operate(settings, disk, initialisation, open, async || interrupt.received().await);
+    watchdog::watch(&watchdog_scope, node).await.map_err(|failure| Failure::new(FailureKind::Other, failure))?
 }
 
 /// A guard that kills the node when it is dropped, unless the node was stopped.
@@ -147,16 +154,5 @@ async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> F
             Err(error) => return Failure::new(FailureKind::Other, error),
         }
         return std::future::pending().await;
-    }
-}
-
-/// At each SIGUSR1, injects the fault whose number is in the file `path`. Without a valid number, ends the current fault.
-async fn follow_faults(path: PathBuf, switch: FaultSwitch) {
-    let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
-    while signals.recv().await.is_some() {
-        let named = std::fs::read(&path).unwrap_or_default();
-        let fault = NodeFault::ALL.into_iter().find(|fault| named == [*fault as u8]);
-        tracing::warn!(?fault, "`dfs-cli chaos` has changed the fault of this node");
-        switch.set(fault);
     }
 }

@@ -1,35 +1,50 @@
 //! The service of a machine. It runs each node and each mirror as a child process, and restarts those that end.
 //!
 //! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
-//! and follows the changes of `disks`, `join` and `leave`.
+//! and follows the changes of `disks`, `join` and `leave`. `serve/tree.rs` lists its actors.
 
 mod child;
+mod link;
 mod notifier;
 mod reporter;
+mod tree;
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
 use child::Children;
-use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
-use dfs_core::backoff::Backoff;
-use dfs_core::id::Role;
-use dfs_core::wire::NodeAddress;
+use dfs_core::id::{InodeId, NodeName, Role};
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
+use dfs_supervision::supervisor::{DynamicChildren, Supervisor, TreeStatus};
 use dfs_transport::world::World;
+use link::ClusterLink;
 use notifier::Notifier;
-use reporter::Reporter;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 /// How often the service looks at its children and at `machine.toml`.
 const TICK: Duration = Duration::from_millis(250);
-/// How often it asks for the addresses of the metadata nodes.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after a failure to get these addresses, or to add the machine's own metadata node as a member.
-const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
+
+/// What the actors of the service share. It outlives their restarts.
+struct ServiceState {
+    world: World,
+    directory: MachineDirectory,
+    /// The contents of `machine.toml`. Receivers are woken only if the nodes change.
+    file: watch::Sender<MachineFile>,
+    /// The nodes that do not run, or that keep exiting.
+    down_nodes: watch::Sender<BTreeSet<NodeName>>,
+    children: Children,
+    /// Locked by its actor while the tree runs. Afterwards it announces the shutdown.
+    link: Mutex<Option<ClusterLink>>,
+    actors: Arc<TreeStatus>,
+    /// Ends the service with this outcome.
+    exit: mpsc::Sender<Result<(), Failure>>,
+}
 
 /// Reads `machine.toml`, and checks the settings of all nodes. Drops root privileges for good; call this before any thread starts.
 pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
@@ -46,99 +61,137 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
 }
 
 /// Runs the nodes of a machine until the machine leaves its cluster, a request to stop arrives, or no node of a local cluster runs.
-/// `signal` waits for the next request to stop.
+/// `signal` waits for the next request to stop. `actors` shows the state of the supervision tree.
 pub async fn serve(
     world: &World,
     directory: &MachineDirectory,
     file: MachineFile,
+    actors: Arc<TreeStatus>,
     mut signal: impl AsyncFnMut(),
 ) -> Result<(), Failure> {
     let lock = directory.service_lock().try_acquire().await?;
     let _lock =
         lock.ok_or_else(|| Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already"))?;
-    let mut notifier = Notifier::from_environment();
-    let mut reporter = Reporter::new(directory, file.clone());
-    // A local cluster of 0.1.0 has no hosts (the id is 0), so its service has no client.
-    let mut link = (file.id != 0).then(|| directory.client(world, &file)).transpose()?;
-    let (mut children, present) = (Children::new(world, directory), watch::Sender::new(file.clone()));
+
+    // Fail at once if the host's key is unusable.
+    if link::is_needed(&file) {
+        directory.client(world, &file)?;
+    }
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
-    // If the mirrors cannot be listed, the nodes still start, and the loop below reports it.
-    children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
-    let down = watch::Sender::new(children.down());
+
+    let dynamic = DynamicChildren::default();
+    let (exit, mut exits) = mpsc::channel(1);
+    let service = Arc::new(ServiceState {
+        world: world.clone(),
+        directory: directory.clone(),
+        file: watch::Sender::new(file.clone()),
+        down_nodes: watch::Sender::default(),
+        children: Children::new(world, directory, dynamic.clone()),
+        link: Mutex::default(),
+        actors: actors.clone(),
+        exit,
+    });
+
+    let mut notifier = Notifier::from_environment();
+    let supervisor = Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &dynamic).await;
+    let supervisor = supervisor.map_err(|reason| Failure::new(FailureKind::Other, reason))?;
+    // If the mirrors cannot be listed, the nodes still start, and `follow_file` reports it.
+    service.children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
     notifier.send("READY=1");
-    let supervise = async {
-        loop {
+
+    let outcome = tokio::select! {
+        biased;
+        () = signal() => None,
+        Some(outcome) = exits.recv() => Some(outcome),
+        reason = supervisor.gave_up() => Some(Err(Failure::new(FailureKind::Other, reason))),
+    };
+    supervisor.stop().await;
+
+    if outcome.is_none() {
+        tracing::info!("shutting down");
+        if let Some(link) = &*service.link.lock().await {
+            link.announce_shutdown().await;
+        }
+    }
+
+    notifier.send("STOPPING=1");
+    tokio::select! {
+        biased;
+        () = service.stop_children(&mut notifier) => {}
+        // Stop waiting at a further signal. The children end with this process. That is safe: all acknowledged data is
+        // on stable storage.
+        () = signal() => {}
+    }
+    outcome.unwrap_or(Ok(()))
+}
+
+impl ServiceState {
+    /// Makes the child processes match `machine.toml`, and ends the service when it has nothing left to run.
+    async fn follow_file(self: Arc<Self>) -> Infallible {
+        let outcome = loop {
             sleep(TICK).await;
-            match directory.find().and_then(|new| new.map(|new| Ok((new, directory.mirrors()?))).transpose()) {
-                Ok(Some((new, mirrors))) if new.is_same_host(&file) => {
-                    children.follow(&new.nodes, &mirrors);
-                    present.send_if_modified(|old| std::mem::replace(old, new).nodes != old.nodes);
+
+            match self.read_directory() {
+                Ok(Some((file, mirrors))) if file.is_same_host(&self.file.borrow()) => {
+                    self.children.follow(&file.nodes, &mirrors);
+                    self.file.send_if_modified(|old| std::mem::replace(old, file).nodes != old.nodes);
                 }
                 // The machine has joined again as another host. Fail, so that systemd restarts the service.
                 Ok(Some(_)) => {
-                    return Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
+                    break Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
                         .hint("start the service again"));
                 }
                 Ok(None) => {
                     tracing::info!("this machine has left its cluster");
-                    return Ok(());
+                    break Ok(());
                 }
-                Err(failure) => {
-                    tracing::warn!("the nodes stay as they are: {}", failure.message);
-                    children.tend();
-                }
+                Err(failure) => tracing::warn!("the nodes stay as they are: {}", failure.message),
             }
-            notifier.report(&children.status());
-            down.send_if_modified(|old| std::mem::replace(old, children.down()) != *old);
-            if children.are_idle() {
-                return Ok(());
+
+            self.down_nodes.send_if_modified(|old| std::mem::replace(old, self.children.down()) != *old);
+            if self.children.are_idle() {
+                break Ok(());
             }
-        }
-    };
-    // Create a new client whenever the nodes change: the same command may have changed the addresses of the cluster, or the keys.
-    let talk = async {
-        let mut changes = present.subscribe();
-        while let Some(client) = &mut link {
-            let known = changes.borrow_and_update().clone();
-            tokio::select! {
-                biased;
-                _ = changes.changed() => {}
-                () = follow_members(world, directory, &known, client) => {}
-                () = reporter.run(client, down.subscribe()) => {}
-            }
-            let file = changes.borrow().clone();
-            match directory.client(world, &file) {
-                Ok(new) => std::mem::replace(client, new).close().await,
-                Err(failure) => tracing::warn!("{}", failure.message),
-            }
-            reporter = Reporter::new(directory, file);
-        }
+        };
+
+        // Retire the children in the same step, so that none accepts a request to start that the next service can serve.
+        self.children.follow(&[], &[]);
+        let _ = self.exit.try_send(outcome);
         std::future::pending().await
-    };
-    let outcome = tokio::select! {
-        biased;
-        () = signal() => None,
-        ended = supervise => Some(ended),
-        never = talk => never,
-    };
-    if outcome.is_none() {
-        tracing::info!("shutting down");
-        if let Some(client) = &link {
-            reporter.announce_shutdown(client).await;
+    }
+
+    /// Reads `machine.toml` and the list of mirrors. Returns `None` if the machine has left its cluster.
+    fn read_directory(&self) -> Result<Option<(MachineFile, Vec<InodeId>)>, Failure> {
+        let Some(file) = self.directory.find()? else { return Ok(None) };
+        Ok(Some((file, self.directory.mirrors()?)))
+    }
+
+    /// Sends the status and keep-alives to the service manager.
+    async fn report_status(self: Arc<Self>) -> Infallible {
+        let mut notifier = Notifier::from_environment();
+        loop {
+            sleep(TICK).await;
+            notifier.report(&self.status());
         }
     }
-    notifier.send("STOPPING=1");
-    while !children.are_stopped() {
-        children.follow(&[], &[]);
-        notifier.report(&children.status());
-        tokio::select! {
-            biased;
-            () = sleep(TICK / 5) => {}
-            // Stop waiting at a further signal. The children end with this process. That is safe: all acknowledged data is on stable storage.
-            () = signal() => break,
+
+    /// Describes the child processes and the restarts in one line.
+    fn status(&self) -> String {
+        let processes = self.children.status();
+        let restarted_actors = self.actors.actors().into_iter().filter(|actor| actor.restarts > 0);
+        let restarts = Vec::from_iter(restarted_actors.map(|actor| format!("{} ({})", actor.name, actor.restarts)));
+
+        if restarts.is_empty() { processes } else { format!("{processes}; restarts: {}", restarts.join(", ")) }
+    }
+
+    /// Stops all child processes at the same time, and waits for them.
+    async fn stop_children(&self, notifier: &mut Notifier) {
+        while !self.children.are_stopped() {
+            self.children.follow(&[], &[]);
+            notifier.report(&self.status());
+            sleep(TICK / 5).await;
         }
     }
-    outcome.unwrap_or(Ok(()))
 }
 
 /// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when
@@ -159,41 +212,4 @@ pub(crate) async fn wait_for_stop(
         sleep(TICK / 5).await;
     }
     Ok(())
-}
-
-/// Keeps the addresses of the metadata nodes in `machine.toml`, and adds the machine's own metadata nodes as members. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
-    let mut failures = 0;
-    loop {
-        let mut pause = MEMBERS_INTERVAL;
-        match update_members(directory, known, client).await {
-            Ok(()) => failures = 0,
-            Err(failure) => {
-                failures += 1;
-                pause = MEMBERS_BACKOFF.after(failures, world.entropy.number());
-                // Do not log the first failures: they happen before the nodes have started.
-                if pause > 10 * TICK {
-                    tracing::warn!("{}", failure.message);
-                }
-            }
-        }
-        sleep(pause).await;
-    }
-}
-
-async fn update_members(directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
-    let members = client.admin().members().await?;
-    directory.update(known, |file| file.set_members(&members)).await?;
-    let mut outcome = Ok(());
-    for node in known.nodes_of(Role::Metadata).filter(|own| members.iter().all(|member| member.node != own.name.id)) {
-        let (name, address) = (node.name, known.address_of(node));
-        if let Err(error) = client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await {
-            let failure = Failure::from(error);
-            outcome = Err(Failure { message: format!("{name} is not a member: {}", failure.message), ..failure });
-            continue;
-        }
-        tracing::info!("{name} has joined the metadata cluster");
-        directory.update(known, |file| file.metadata.push(address.into())).await?;
-    }
-    outcome
 }

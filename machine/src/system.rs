@@ -95,7 +95,7 @@ pub trait System: Debug + Send + Sync + 'static {
 }
 
 /// The process of a node.
-pub trait NodeProcess {
+pub trait NodeProcess: Send {
     /// Returns how the process has ended, or `None` while it runs.
     fn exit(&mut self) -> Option<String>;
 

@@ -4,6 +4,7 @@ use dfs_client::{ClientError, ErrorKind, FileName};
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketRefusal, SnapshotRefusal};
+use dfs_transport::world::TaskFailure;
 use rustix::io::Errno;
 use std::io;
 
@@ -31,6 +32,9 @@ pub enum MountError {
     /// The kernel or `fusermount3` has refused.
     #[error("cannot mount: {0}")]
     Kernel(io::Error),
+    /// A background task failed, and could not be restarted. The log names the files whose changes are lost.
+    #[error("the mount failed: {0}")]
+    Failed(TaskFailure),
     /// Changes were lost at the end.
     #[error("the changes of {files} files could not be stored")]
     NotStored {

@@ -19,7 +19,7 @@ use dfs_client::{Client, Right, SessionId, World};
 use dfs_core::id::OperationId;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType};
 use dfs_core::wire::metadata::{DEFAULT_ACL, is_acl};
-use dfs_transport::world::OwnedTask;
+use dfs_transport::world::{OwnedTask, TaskFailure};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use tokio::time::Instant;
 pub struct FileSystem {
     volume: Arc<Volume>,
     caller: Caller,
-    _upkeep: Arc<[OwnedTask<()>; 2]>,
+    _loops: Arc<[OwnedTask<()>]>,
 }
 
 /// The next entries of an open directory.
@@ -59,13 +59,15 @@ impl DirectoryPage {
 impl FileSystem {
     /// Starts a file system on the cluster of `client`.
     ///
+    /// The file system acts as the owner of `world`'s scope. So it fails with any task that was spawned through that
+    /// scope, which should include the client's tasks.
+    ///
     /// # Errors
     /// The cluster does not respond, or lacks the directory to mount.
     pub async fn start(world: &World, client: Client, settings: MountSettings) -> Result<FileSystem, MountError> {
         let volume = Volume::new(world, client, settings).await?;
-        let trimming = world.scope.spawn(Arc::clone(&volume).trim()).owned();
-        let session = world.scope.spawn(Arc::clone(&volume).keep_session()).owned();
-        Ok(FileSystem { volume, caller: Caller::default(), _upkeep: Arc::new([trimming, session]) })
+        let loops = volume.start_loops();
+        Ok(FileSystem { volume, caller: Caller::default(), _loops: loops.into() })
     }
 
     /// Returns the same file system, for the requests of this program.
@@ -114,9 +116,23 @@ impl FileSystem {
         self.volume.losses()
     }
 
-    /// Stores the changes of all files, and refuses further ones. Returns for how many files that has failed.
-    pub async fn store_all(&self) -> usize {
-        self.volume.store_all().await
+    /// Waits until a background task fails and cannot be restarted. The caller must then call [`FileSystem::stop`].
+    pub async fn failed(&self) -> TaskFailure {
+        self.volume.world.scope.failed().await
+    }
+
+    /// Returns true once a background task has failed and cannot be restarted.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.volume.has_failed()
+    }
+
+    /// Stores the changes of all files, refuses further ones, and ends the session.
+    ///
+    /// # Errors
+    /// A background task has failed, or some changes could not be stored. The log names their files.
+    pub async fn stop(&self) -> Result<(), MountError> {
+        self.volume.stop().await
     }
 
     /// Returns the size of the nearest quota above an inode, or else of the cluster: statfs(2).
@@ -409,7 +425,7 @@ impl FileSystem {
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
-        self.volume.world.scope.spawn(change).await.map_err(errno)?
+        self.volume.world.scope.spawn_request(change).await.map_err(errno)?
     }
 
     /// Like [`FileSystem::run_to_end`], for a change that names the inodes that it expects.

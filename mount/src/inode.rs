@@ -14,12 +14,47 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio::time::Instant;
 
 /// The right to change an inode, and its running upload.
-pub type WriteLock = OwnedMutexGuard<Option<UploadStream>>;
+pub struct WriteLock(OwnedMutexGuard<WriteState>);
+
+#[derive(Default)]
+struct WriteState {
+    stream: Option<UploadStream>,
+    /// True if a holder of the lock panicked.
+    is_poisoned: bool,
+}
+
+impl WriteLock {
+    /// Returns true, once, if the lock's previous holder panicked.
+    pub fn clear_poison(&mut self) -> bool {
+        std::mem::take(&mut self.0.is_poisoned)
+    }
+}
+
+impl Deref for WriteLock {
+    type Target = Option<UploadStream>;
+
+    fn deref(&self) -> &Option<UploadStream> {
+        &self.0.stream
+    }
+}
+
+impl DerefMut for WriteLock {
+    fn deref_mut(&mut self) -> &mut Option<UploadStream> {
+        &mut self.0.stream
+    }
+}
+
+impl Drop for WriteLock {
+    fn drop(&mut self) {
+        self.0.is_poisoned |= std::thread::panicking();
+    }
+}
 
 pub struct Inode {
     /// The id under which the kernel knows the inode. Requests use [`InodeState::id`], which differs after a redirection, and
@@ -28,14 +63,14 @@ pub struct Inode {
     pub state: Mutex<InodeState>,
     /// What is left of [`FILE_READS_BYTES_MAX`].
     pub reading: Semaphore,
-    stream: Arc<tokio::sync::Mutex<Option<UploadStream>>>,
+    writing: Arc<tokio::sync::Mutex<WriteState>>,
     live: Arc<LiveInodes>,
 }
 
 impl Inode {
-    /// Waits until earlier changes have ended.
-    pub async fn lock(&self) -> WriteLock {
-        Arc::clone(&self.stream).lock_owned().await
+    /// Waits until earlier changes have ended. Only for `Volume::lock_inode`, which handles a poisoned lock.
+    pub async fn lock_unchecked(&self) -> WriteLock {
+        WriteLock(Arc::clone(&self.writing).lock_owned().await)
     }
 
     /// Fails with `EROFS` if the inode is in a snapshot.
@@ -112,7 +147,7 @@ impl LiveInodes {
 
     fn insert(self: &Arc<Self>, id: InodeId, state: InodeState) -> Arc<Inode> {
         let (live, reading) = (Arc::clone(self), Semaphore::new(FILE_READS_BYTES_MAX));
-        let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, stream: Arc::default(), live });
+        let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, writing: Arc::default(), live });
         self.inodes.lock().insert(id, Arc::downgrade(&inode));
         inode
     }

@@ -4,6 +4,7 @@
 //! too. It works on the `volume`, which holds the client. `dirty`, `state` and `lock_table` decide, and do not use the network.
 //!
 //! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task for each.
+//! `volume/supervision.rs` says what happens when a task panics.
 //!
 //! Every request to the cluster names an inode, or one name in a directory, by id.
 //!
@@ -15,6 +16,7 @@ mod file_system;
 mod inode;
 mod inode_cache;
 mod interface;
+mod job;
 mod kernel;
 mod limit;
 mod locations;

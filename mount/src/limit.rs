@@ -90,6 +90,8 @@ pub const MERGE_TRIES_MAX: u32 = 6;
 pub const MERGE_BACKOFF: Backoff = Backoff::new(5_000, 60_000);
 /// For how long a mount that ends waits for its merges.
 pub const MERGES_WAIT_MAX: Duration = Duration::from_secs(10);
+/// For how long a failed mount waits for the kernel to write the changed pages of mappings.
+pub const MAPPINGS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Entries that all open directories request at once.
 pub const LISTED_ENTRIES_MAX: usize = 8 * 1024;
 /// The names that were listed last, in bytes. A listing can continue after one of them even if it is gone.

@@ -6,6 +6,7 @@ use dfs_client::local_file::unescape_mount_path;
 use dfs_core::id::ClusterId;
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::name::NameBytes;
+use dfs_transport::world::TaskStatistics;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 use std::os::unix::ffi::OsStrExt;
@@ -15,6 +16,12 @@ use std::{fs, io};
 
 /// The extended attribute of the root that has the [`MountStatus`].
 pub(crate) const STATUS_ATTRIBUTE: &str = "system.dfs.status";
+
+/// The error that a failed mount returns instead of its status. Its count of unstored files would omit the lost ones.
+pub(crate) const FAILED_STATUS: Errno = Errno::NOTRECOVERABLE;
+
+/// The extended attribute that counts the panics that the mount has survived.
+pub(crate) const TASKS_ATTRIBUTE: &str = "system.dfs.tasks";
 
 /// The extended attribute that has the [`MountSource`]. Every user of the mount can read it.
 pub(crate) const SOURCE_ATTRIBUTE: &str = "system.dfs.source";
@@ -60,6 +67,14 @@ impl MountStatus {
         let (process, unstored_files) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(MountStatus { process, unstored_files, first_unstored: words.next()?.to_owned() })
     }
+}
+
+/// Returns the value of [`TASKS_ATTRIBUTE`].
+pub(crate) fn describe_tasks(statistics: &TaskStatistics) -> String {
+    let requests = format!("request_panics {}\n", statistics.request_panics);
+    let restarts = statistics.restarts.iter().map(|(task, restarts)| format!("restarts {task} {}\n", restarts.count));
+
+    std::iter::once(requests).chain(restarts).collect()
 }
 
 /// A directory on which a cluster is mounted.
@@ -159,13 +174,19 @@ impl MountPoint {
     /// Asks the mount for its status. Returns `None` if its process has died.
     ///
     /// # Errors
-    /// The mount belongs to another user.
+    /// The mount belongs to another user, or it [is failing](MountPoint::is_failing).
     pub fn status(&self) -> io::Result<Option<MountStatus>> {
         let mut value = [0; 4096];
         match rustix::fs::getxattr(&self.path, STATUS_ATTRIBUTE, &mut value) {
             Err(Errno::NOTCONN | Errno::CONNABORTED) => Ok(None),
             length => MountStatus::decode(&value[..length?]).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
         }
+    }
+
+    /// Returns true if an error of [`MountPoint::status`] means that the mount has failed, and is about to exit.
+    #[must_use]
+    pub fn is_failing(error: &io::Error) -> bool {
+        Errno::from_io_error(error) == Some(FAILED_STATUS)
     }
 
     /// Unmounts the directory. With `is_lazy`, also if programs still use it.

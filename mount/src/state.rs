@@ -15,6 +15,7 @@ pub use pending::{Author, PendingChanges};
 pub use room::{CreationRun, KnownRoom, RoomLedger, is_scarce};
 pub use write_back::{OnFailure, StoreProgress};
 
+use crate::job::JobFlag;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
 use dfs_client::{FileInfo, FileRevision, InodeId, Revision, Rights};
@@ -75,8 +76,8 @@ pub struct InodeState {
     /// The number of handles that can write.
     pub writers: u32,
     pub losses: Losses,
-    /// True while a task stores the changes in the background, or waits for its turn.
-    pub is_store_queued: bool,
+    /// Set while a job stores the changes in the background, or waits for its turn.
+    pub store_job: JobFlag,
     /// Absent until the first write after each `open`.
     pub room: Option<KnownRoom>,
     /// For a directory: tracks files that are created one after the other, so that their lookups can ask for the quota's room.
@@ -125,7 +126,7 @@ impl InodeState {
             handles: 0,
             writers: 0,
             losses: Losses::NONE,
-            is_store_queued: false,
+            store_job: JobFlag::default(),
             room: None,
             creation: CreationRun::None,
             stream_end: None,

@@ -21,6 +21,7 @@ mod read;
 mod session;
 mod space;
 mod store;
+mod supervision;
 mod write;
 mod write_back;
 
@@ -33,6 +34,7 @@ use crate::error::MountError;
 use crate::inode::{Inode, LiveInodes};
 use crate::inode_cache::InodeCache;
 use crate::interface::{KernelCache, ProcessTree};
+use crate::job::run_jobs_during;
 use crate::limit::{
     CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, ROUND_PAUSE_PER_FILE,
     STORING_BYTES_MAX, STREAM_CHUNKS_MAX,
@@ -46,15 +48,17 @@ use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
 use dfs_core::id::History;
+use dfs_core::task::TaskName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileOwner, FoundEntry, ListEntry};
 use dfs_transport::world::Lane;
-use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use handle::HandleTable;
 use merge::MergeQueue;
 use parking_lot::Mutex;
 use session::Claims;
 use space::KnownSpace;
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -159,7 +163,7 @@ impl Volume {
             known_space: Mutex::default(),
             room: Arc::default(),
             is_stopping: false.into(),
-            spill_lane: world.scope.lane("spill"),
+            spill_lane: world.scope.lane(TaskName::Spill),
             memory: MemoryLimits {
                 dirty: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
                 streams: Arc::new(Semaphore::new(STREAM_CHUNKS_MAX)),
@@ -176,10 +180,6 @@ impl Volume {
         self.world.wall_clock.now().into()
     }
 
-    fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-    }
-
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
         WrittenBytes::receive(bytes, &self.memory.writing, &self.settings.temporary_directory)
     }
@@ -190,8 +190,7 @@ impl Volume {
     }
 
     pub fn status(&self) -> MountStatus {
-        let mut changed = self.changed_files();
-        changed.retain(|inode| inode.state.lock().life.naming() != Naming::Absent);
+        let changed = self.unstored_files();
         let first = changed.first().map(|inode| inode.describe());
         MountStatus {
             process: std::process::id(),
@@ -200,45 +199,20 @@ impl Volume {
         }
     }
 
-    /// Stores the changes of all files, and refuses further ones. Returns for how many files that has failed.
-    pub async fn store_all(self: &Arc<Self>) -> usize {
-        for file in self.files.all().iter().filter(|file| file.is_writer && !file.is_direct) {
-            // The kernel writes the changed pages of mappings before it drops them.
-            file.inode.state.lock().generation += 1;
-            self.drop_outdated_cache(&file.inode).await;
-        }
-        self.is_stopping.store(true, Ordering::Relaxed);
-        let store = async |inode: Arc<Inode>| {
-            let losses = inode.state.lock().losses.count;
-            let lock = inode.lock().await;
-            self.store(&inode, lock).await.is_ok() && inode.state.lock().losses.count == losses
-        };
-        let stored = join_all(self.changed_files().into_iter().map(store)).await;
-        self.end_session().await;
-        self.finish_merges().await;
-        stored.into_iter().filter(|is_stored| !is_stored).count()
+    /// Returns the changed files, except those that nobody can open again.
+    fn unstored_files(&self) -> Vec<Arc<Inode>> {
+        let mut files = self.changed_files();
+        files.retain(|inode| inode.state.lock().life.naming() != Naming::Absent);
+        files
     }
 
-    /// Frees memory, stores old changes and drops outdated pages of open files, for as long as the mount exists.
-    pub async fn trim(self: Arc<Self>) {
-        let free = async {
-            loop {
-                self.next_round().await;
-                self.trim_files();
-                self.live.trim();
-                self.start_merges();
-            }
-        };
-        // Drop the outdated pages of open files in each round, because mappings use their pages without any request.
-        let drop_pages = async {
-            loop {
-                self.next_round().await;
-                for file in self.files.all().iter().filter(|file| !file.is_direct) {
-                    self.queue_cache_drop(&file.inode);
-                }
-            }
-        };
-        tokio::join!(biased; free, drop_pages, self.watch_read_files(), self.write_back());
+    /// Frees memory regularly.
+    async fn trim(self: Arc<Self>) -> Infallible {
+        loop {
+            self.next_round().await;
+            self.trim_files();
+            self.live.trim();
+        }
     }
 
     /// Waits between two rounds over all open files. With many files it waits longer, so that an idle mount stays idle.
@@ -247,16 +221,24 @@ impl Volume {
         sleep((ROUND_PAUSE_PER_FILE * files).clamp(CACHE_TIME / 5, CACHE_TIME)).await;
     }
 
-    /// Drops an outdated cache in a task of its own, because the kernel waits for stalled reads and writes of the file.
-    fn queue_cache_drop(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let mut state = inode.state.lock();
-        if state.has_outdated_pages() && state.kernel.is_idle(Instant::now()) && !state.kernel.is_drop_queued {
-            state.kernel.is_drop_queued = true;
-            let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
-            self.world.scope.spawn(async move {
-                volume.drop_outdated_cache(&inode).await;
-                inode.state.lock().kernel.is_drop_queued = false;
-            });
+    /// Drops the outdated pages of open files regularly, because mappings use their pages without any request.
+    async fn invalidate_pages(self: Arc<Self>) -> Infallible {
+        // Each file has its own job, because the kernel waits for the file's stalled reads and writes.
+        let mut jobs = FuturesUnordered::new();
+        let volume = &*self;
+
+        loop {
+            run_jobs_during(&mut jobs, self.next_round()).await;
+
+            for file in self.files.all().iter().filter(|file| !file.is_direct) {
+                let mut state = file.inode.state.lock();
+                let is_due = state.has_outdated_pages() && state.kernel.is_idle(Instant::now());
+                if is_due && !state.kernel.drop_job.is_set() {
+                    let inode = Arc::clone(&file.inode);
+                    let job = async move { volume.drop_outdated_cache(&inode).await };
+                    jobs.push(state.kernel.drop_job.set_during(job));
+                }
+            }
         }
     }
 

@@ -1,27 +1,26 @@
-//! Puts an S3 gateway together: its listeners, its threads and their clients of the cluster.
-//!
-//! Each thread has its own runtime, client and listener. The kernel spreads connections over the listeners (`SO_REUSEPORT`),
-//! so a request never changes its thread.
+//! Puts an S3 gateway together, and defines its supervision tree.
+
+mod server_actor;
 
 use crate::settings::{GatewaySettings, SettingsError};
-use dfs_client::{Client, ClientError, ClientSettings};
-use dfs_gateway::{Gateway, Server, TlsCertificate, TlsError};
+use dfs_core::task::TaskName;
+use dfs_gateway::{DescribeActors, Gateway, MetricsServer, TlsCertificate, TlsError};
+use dfs_supervision::seat::Seat;
+use dfs_supervision::supervisor::{Child, GaveUp, Intensity, Strategy, Supervisor, Tree, TreeStatus};
 use dfs_transport::identity::{Identity, IdentityError};
-use dfs_transport::world::{OwnedTask, World};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use dfs_transport::world::World;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use server_actor::{ServerActor, ServerArguments};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::{oneshot, watch};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// The most threads that a gateway has by default. Each has its own connections to all nodes.
 const THREADS_DEFAULT_MAX: usize = 4;
-/// The number of connections that can wait for each thread.
-const BACKLOG: u32 = 1024;
 
-/// Why a gateway cannot start, or has ended.
+/// Why a gateway cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// The certificate for the cluster cannot be read.
@@ -41,25 +40,18 @@ pub enum GatewayError {
         /// The error from the operating system.
         cause: io::Error,
     },
-    /// A client of the cluster cannot be created.
+    /// An actor cannot start.
     #[error(transparent)]
-    Client(#[from] ClientError),
-    /// The operating system lacks the resources for a thread.
-    #[error("cannot start a thread: {0}")]
-    Runtime(#[source] io::Error),
-    /// A thread has panicked.
-    #[error("a thread of the gateway has ended")]
-    Ended,
+    Tree(#[from] GaveUp),
 }
 
 /// A running gateway. Dropping it stops it, without waiting.
-#[derive(Debug)]
 pub struct GatewayNode {
     address: SocketAddr,
+    metrics_address: Option<SocketAddr>,
+    /// Asks the servers to stop. Each keeps a receiver until its requests have finished.
     stopping: watch::Sender<bool>,
-    threads: FuturesUnordered<oneshot::Receiver<Result<(), GatewayError>>>,
-    /// They reload the certificate and serve the metrics.
-    _tasks: Vec<OwnedTask<()>>,
+    supervisor: Supervisor,
 }
 
 impl GatewayNode {
@@ -76,27 +68,34 @@ impl GatewayNode {
         let probe = TcpListener::bind(settings.listen).await.and_then(|listener| listener.local_addr());
         let address = probe.map_err(|cause| GatewayError::Listen { address: settings.listen, cause })?;
 
-        let gateway = Gateway::new(settings.options.clone());
-        let mut tasks =
-            Vec::from_iter(tls.clone().map(|tls| world.scope.spawn(tls.reload(world.scope.clone())).owned()));
-        if let Some(address) = settings.metrics_listen {
-            let listener = TcpListener::bind(address).await.map_err(|cause| GatewayError::Listen { address, cause })?;
-            tasks.push(world.scope.spawn(Arc::clone(&gateway).serve_metrics(listener)).owned());
-        }
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let (stopping, threads) = (watch::Sender::new(false), FuturesUnordered::new());
-        for number in 1..=settings.threads.unwrap_or(cores.min(THREADS_DEFAULT_MAX)) {
-            let ((ready, is_ready), (ended, has_ended)) = (oneshot::channel(), oneshot::channel());
-            let (gateway, tls, settings) = (Arc::clone(&gateway), tls.clone(), settings.clone());
-            let thread = GatewayThread { gateway, tls, settings, address, ready, stopping: stopping.subscribe() };
-            world.scope.lane(&format!("s3-{number}")).post(move || drop(ended.send(thread.run())), |()| {});
-            if is_ready.await.is_err() {
-                return Err(has_ended.await.ok().and_then(Result::err).unwrap_or(GatewayError::Ended));
+        let metrics_listener = match settings.metrics_listen {
+            Some(address) => {
+                Some(TcpListener::bind(address).await.map_err(|cause| GatewayError::Listen { address, cause })?)
             }
-            threads.push(has_ended);
-        }
-        tracing::info!(%address, https = tls.is_some(), threads = threads.len(), "serving S3");
-        Ok(GatewayNode { address, stopping, threads, _tasks: tasks })
+            None => None,
+        };
+        let metrics_address = metrics_listener.as_ref().and_then(|listener| listener.local_addr().ok());
+
+        let stopping = watch::Sender::new(false);
+        let server = ServerArguments {
+            gateway: Gateway::new(settings.options.clone()),
+            tls,
+            settings: settings.clone(),
+            address,
+            stopping: stopping.clone(),
+        };
+        let threads = settings.threads.unwrap_or(world.scope.cores().min(THREADS_DEFAULT_MAX));
+        let status = Arc::new(TreeStatus::default());
+
+        // No actor needs another one, so each restarts alone.
+        let mut children = Vec::from_iter((1..=threads).map(|number| s3_server(world, number, server.clone())));
+        children.extend(server.tls.clone().map(certificate_reloader));
+        children.extend(metrics_listener.map(|listener| metrics(listener, server.gateway, status.clone())));
+        let tree = Tree { name: "gateway", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children };
+        let supervisor = Supervisor::start(&world.scope, tree, status).await?;
+
+        tracing::info!(%address, https = server.tls.is_some(), threads, "serving S3");
+        Ok(GatewayNode { address, metrics_address, stopping, supervisor })
     }
 
     /// Returns the TCP address on which the gateway serves S3.
@@ -105,16 +104,47 @@ impl GatewayNode {
         self.address
     }
 
-    /// Waits until a thread fails, and returns why.
-    pub async fn failed(&mut self) -> GatewayError {
-        self.threads.next().await.and_then(|ended| ended.ok()?.err()).unwrap_or(GatewayError::Ended)
+    /// Returns the TCP address on which the gateway serves its metrics, if it does.
+    #[must_use]
+    pub fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_address
+    }
+
+    /// Waits until restarts no longer help, and returns the reason.
+    pub async fn failed(&self) -> GaveUp {
+        self.supervisor.gave_up().await
     }
 
     /// Stops accepting connections, and waits up to a minute for running requests.
-    pub async fn stop(mut self) {
+    pub async fn stop(self) {
         self.stopping.send_replace(true);
-        while self.threads.next().await.is_some() {}
+        self.stopping.closed().await;
+        self.supervisor.stop().await;
     }
+}
+
+fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child {
+    let world = world.clone();
+    Child::new(&format!("S3Server-{number}"), &Seat::new(), move |scope| {
+        (ServerActor { world: world.with_scope(scope), number }, arguments.clone())
+    })
+}
+
+fn certificate_reloader(tls: Arc<TlsCertificate>) -> Child {
+    Child::task("CertificateReloader", TaskName::HttpsReload, move |scope| tls.clone().reload(scope))
+}
+
+fn metrics(listener: TcpListener, gateway: Arc<Gateway>, status: Arc<TreeStatus>) -> Child {
+    let listener = Arc::new(listener);
+
+    Child::task("MetricsActor", TaskName::MetricsListener, move |scope| {
+        let actors: DescribeActors = {
+            let status = status.clone();
+            let scope = scope.clone();
+            Arc::new(move || status.actors_and_tasks(&scope))
+        };
+        MetricsServer { gateway: gateway.clone(), scope, actors }.serve(listener.clone())
+    })
 }
 
 fn load_identity(settings: &GatewaySettings) -> Result<Identity, IdentityError> {
@@ -128,47 +158,4 @@ fn allow_connections(connections: u32) {
     if let Some(files) = getrlimit(Resource::Nofile).current.filter(|files| *files <= connections.into()) {
         tracing::warn!(files, connections, "the process may open fewer files than max_connections; raise LimitNOFILE");
     }
-}
-
-/// What one thread needs.
-struct GatewayThread {
-    gateway: Arc<Gateway>,
-    tls: Option<Arc<TlsCertificate>>,
-    settings: GatewaySettings,
-    address: SocketAddr,
-    ready: oneshot::Sender<()>,
-    stopping: watch::Receiver<bool>,
-}
-
-impl GatewayThread {
-    fn run(self) -> Result<(), GatewayError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(GatewayError::Runtime)?.block_on(self.serve())
-    }
-
-    async fn serve(self) -> Result<(), GatewayError> {
-        let GatewayThread { gateway, tls, settings, address, ready, mut stopping } = self;
-        let world = World::production(&settings.name().to_string());
-        let listener = listen(address).map_err(|cause| GatewayError::Listen { address, cause })?;
-        let options = ClientSettings {
-            max_udp_payload: Some(settings.max_udp_payload),
-            large_packets: settings.large_packets,
-            ..dfs_gateway::client_settings()
-        };
-        let client = Client::new(&world, load_identity(&settings)?, settings.metadata, options)?;
-        let _ = ready.send(());
-        let stop = stopping.wait_for(|is_stopping| *is_stopping);
-        Server::new(gateway, world.clone(), client.clone(), tls).serve(listener, stop).await;
-        client.close().await;
-        world.scope.kill();
-        Ok(())
-    }
-}
-
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
 }

@@ -2,7 +2,7 @@
 //! actors.
 //!
 //! [`start`] is the only way to create a metadata or storage node. Production, tests and simulation call it with different
-//! [`Environment`]s. An S3 gateway has neither actors nor a disk; [`GatewayNode`] runs one.
+//! [`Environment`]s. An S3 gateway has no disk; [`GatewayNode`] runs one.
 //!
 //! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the settings file.
 

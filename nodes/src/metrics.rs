@@ -74,6 +74,8 @@ impl NodeParts {
         metrics.labelled(Counter, "dfs_actor_restarts_total", "Restarts of failed actors.", "actor", restarts);
         let running = node.actors.iter().map(|actor| (&actor.name, actor.running));
         metrics.labelled(Gauge, "dfs_actor_running", "1 if the actor runs.", "actor", running);
+        let request_panics = self.world.scope.task_statistics().request_panics;
+        metrics.counter("dfs_request_panics_total", "Requests that failed because of a bug.", request_panics);
         if let Some(process) = node.process {
             metrics.counter(
                 "process_cpu_seconds_total",

@@ -23,6 +23,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{BootId, ClusterId, NodeId, Role};
 use dfs_core::location::Location;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::task::TaskName;
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ByteCount;
 use dfs_engine::chunk_store::{self, ChunkStore, OpenStore, StoreError, StoreSettings};
@@ -37,7 +38,7 @@ use dfs_supervision::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings};
 use dfs_transport::renewal::Renewer;
-use dfs_transport::world::{Killed, World};
+use dfs_transport::world::{Killed, OwnedTask, World};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
@@ -84,7 +85,7 @@ pub enum StartError {
     /// An actor, which is a component of the node, cannot start.
     #[error(transparent)]
     Tree(#[from] GaveUp),
-    /// A simulated crash ended the node while it started, or reading its data panicked.
+    /// A simulated crash ended the node while it started.
     #[error("the node was killed while it started")]
     Killed(#[from] Killed),
 }
@@ -102,6 +103,7 @@ pub struct InitialiseCluster {
 pub struct Node {
     parts: Arc<NodeParts>,
     supervisor: Supervisor,
+    raft_members: Option<OwnedTask<()>>,
     #[allow(dead_code, reason = "held: it locks the data directory")]
     lock: Option<DiskLock>,
 }
@@ -167,9 +169,20 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         actors: Arc::new(TreeStatus::default()),
         role,
     });
-    let supervisor = Supervisor::start(tree::of(&parts), parts.actors.clone()).await?;
+
+    let scope = &parts.world.scope;
+    let supervisor = Supervisor::start(scope, tree::of(&parts), parts.actors.clone()).await?;
+
+    // This task is a part of the Raft engine, and must not be interrupted by the restart of an actor.
+    let raft_members = match &parts.role {
+        RoleParts::Metadata(namespace) => {
+            Some(scope.spawn_permanent(TaskName::RaftMembers, namespace.raft.clone().watch_members()))
+        }
+        RoleParts::Storage(..) => None,
+    };
+
     tracing::info!(listen = %listening, advertise = %address, "ready");
-    Ok(Node { parts, supervisor, lock })
+    Ok(Node { parts, supervisor, raft_members, lock })
 }
 
 /// Returns true if the data directory has no files of a node with this role.
@@ -364,8 +377,22 @@ impl Node {
 
     /// Stops the node cleanly. A storage node first reports its shutdown to the metadata leader. New requests are
     /// refused. Requests in progress get up to 5 seconds to finish on a storage node, and 1 second on a metadata node.
-    pub async fn stop(self) {
-        let NodeParts { world, endpoint, gate, role, .. } = &*self.parts;
+    ///
+    /// If a task of the Raft engine or the chunk store has failed, the node is killed instead. Its memory may be
+    /// inconsistent then, and must not be saved.
+    pub async fn stop(mut self) {
+        let scope = self.parts.world.scope.clone();
+        tokio::select! {
+            biased;
+            _ = scope.failed() => {}
+            () = self.stop_in_order() => {}
+        }
+
+        self.kill();
+    }
+
+    async fn stop_in_order(&mut self) {
+        let NodeParts { endpoint, gate, role, .. } = &*self.parts;
         let drain_within = match role {
             RoleParts::Metadata(_) => DRAIN_REQUESTS_WITHIN,
             RoleParts::Storage(heartbeat, _) => {
@@ -379,12 +406,12 @@ impl Node {
             tracing::warn!("requests that took longer than {} s were cancelled", drain_within.as_secs());
         }
         self.supervisor.stop().await;
+        self.raft_members = None;
         endpoint.close().await;
         match role {
             RoleParts::Metadata(namespace) => namespace.raft.shutdown().await,
             RoleParts::Storage(heartbeat, _) => heartbeat.node.store.close().await,
         }
-        world.scope.kill();
     }
 
     /// Ends the node at once, as a crash would.

@@ -69,6 +69,8 @@ impl NodeParts {
         // The requests of Raft are streams that stay open.
         let methods =
             self.meter.methods().into_iter().filter(|report| !matches!(report.service, Service::Raft | Service::Node));
+        let actors = self.actors.actors_and_tasks(&self.world.scope);
+
         NodeDescription {
             requests: methods.map(count).collect(),
             role: identity.role,
@@ -86,9 +88,9 @@ impl NodeParts {
                 RoleParts::Metadata(namespace) => namespace.raft.own_fault(),
                 RoleParts::Storage(..) => None,
             },
-            actor_restarts: self.actors.restarts(),
+            actor_restarts: actors.iter().map(|actor| actor.restarts).sum(),
             uptime_ms: whole_milliseconds(self.started.elapsed()),
-            actors: self.actors.actors(),
+            actors,
             process: self.machine.as_ref().and_then(|_| process::usage()),
             work: NodeWork {
                 sent_bytes: self.endpoint.traffic().bytes().0,

@@ -19,12 +19,9 @@ use dfs_actors::storage::replicator::ReplicatorActor;
 use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
 use dfs_supervision::seat::Seat;
 use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
+use dfs_transport::world::Scope;
+use ractor::Actor;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The maximum number of actor restarts within a minute. After more restarts the process ends, so that it can start
-/// again with clean memory or wait for an operator.
-const INTENSITY: Intensity = Intensity { restarts: 5, within: Duration::from_secs(60) };
 
 /// Returns all actors of a node, with the rules for restarting them.
 pub fn of(parts: &Arc<NodeParts>) -> Tree {
@@ -34,7 +31,7 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
     };
     children.extend(renewal(parts));
     children.extend(metrics(parts));
-    Tree { name, strategy, intensity: INTENSITY, children }
+    Tree { name, strategy, intensity: Intensity::DEFAULT, children }
 }
 
 /// Returns the actors of a metadata node, in the order in which they start. Each actor needs the ones before it, so all
@@ -51,47 +48,48 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 9. `RenewalActor`, if the cluster signs certificates;
 /// 10. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
-    let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
-    let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
-    let NamespaceServer { scope, raft, repair, events, entropy, .. } = namespace.clone();
-    let (endpoint, revocations) = (parts.endpoint.clone(), namespace.revocations.clone());
-    let keys = namespace.keys.clone();
-    let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint, revocations, keys };
-    let repair_arguments =
-        RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone(), events: events.clone() };
-    let (session_seat, handle) = (namespace.sessions.seat.clone(), namespace.sessions.clone());
-    let session_arguments =
-        SessionArguments { scope: scope.clone(), raft: raft.clone(), handle, events: events.clone() };
-    let lifecycle_arguments =
-        LifecycleArguments { scope: scope.clone(), raft: raft.clone(), wall_clock: parts.world.wall_clock.clone() };
-    let schedule_arguments =
-        ScheduleArguments { scope: scope.clone(), raft: raft.clone(), wall_clock: parts.world.wall_clock.clone() };
-    let watcher_arguments = WatcherArguments {
-        scope,
-        handle: namespace.watcher.clone(),
-        raft,
-        repair,
-        endpoint: parts.endpoint.clone(),
-        keys: namespace.keys.clone(),
-        backups: namespace.backups.clone(),
-        freed: namespace.freed.clone(),
-        events,
-        entropy,
-    };
-    let namespace = namespace.clone();
+    let raft_seat = Seat::<RaftMessage>::new();
+    let namespace_seat = Seat::<NamespaceMessage>::new();
     let routes = {
-        let (raft, watcher, namespace) = (raft_seat.clone(), watcher_seat.clone(), namespace_seat.clone());
+        let raft = raft_seat.clone();
+        let watcher = namespace.watcher.0.clone();
+        let namespace = namespace_seat.clone();
         move || vec![raft_actor::route(&raft), node_watcher::route(&watcher), namespace::route(&namespace)]
     };
+
     vec![
-        Child::new("RaftActor", &raft_seat, move || (RaftActor, raft_arguments.clone())),
-        Child::new("RepairScheduler", &repair_seat, move || (RepairScheduler, repair_arguments.clone())),
-        Child::new("NodeWatcher", &watcher_seat, move || (NodeWatcher, watcher_arguments.clone())),
-        Child::new("SessionWatcher", &session_seat, move || (SessionWatcher, session_arguments.clone())),
-        Child::new("NamespaceActor", &namespace_seat, move || (NamespaceActor, namespace.clone())),
+        child("RaftActor", &raft_seat, namespace, |shared, scope| {
+            let NamespaceServer { raft, endpoint, revocations, keys, .. } = shared;
+            (RaftActor, RaftArguments { scope, raft, endpoint, revocations, keys })
+        }),
+        child("RepairScheduler", &namespace.repair.seat, namespace, |shared, scope| {
+            let NamespaceServer { raft, repair: handle, events, .. } = shared;
+            (RepairScheduler, RepairArguments { scope, raft, handle, events })
+        }),
+        child("NodeWatcher", &namespace.watcher.0, namespace, |shared, scope| {
+            let NamespaceServer {
+                watcher: handle, raft, repair, endpoint, keys, backups, freed, events, entropy, ..
+            } = shared;
+            let arguments =
+                WatcherArguments { scope, handle, raft, repair, endpoint, keys, backups, freed, events, entropy };
+            (NodeWatcher, arguments)
+        }),
+        child("SessionWatcher", &namespace.sessions.seat, namespace, |shared, scope| {
+            let NamespaceServer { raft, sessions: handle, events, .. } = shared;
+            (SessionWatcher, SessionArguments { scope, raft, handle, events })
+        }),
+        child("NamespaceActor", &namespace_seat, namespace, |shared, scope| {
+            (NamespaceActor, NamespaceServer { scope, ..shared })
+        }),
         listener(parts, routes),
-        Child::new("LifecycleActor", &Seat::new(), move || (LifecycleActor, lifecycle_arguments.clone())),
-        Child::new("SnapshotScheduler", &Seat::new(), move || (SnapshotScheduler, schedule_arguments.clone())),
+        child("LifecycleActor", &Seat::new(), namespace, |shared, scope| {
+            let wall_clock = shared.endpoint.world().wall_clock.clone();
+            (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, wall_clock })
+        }),
+        child("SnapshotScheduler", &Seat::new(), namespace, |shared, scope| {
+            let wall_clock = shared.endpoint.world().wall_clock.clone();
+            (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft, wall_clock })
+        }),
     ]
 }
 
@@ -107,37 +105,50 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
 /// 8. `MetricsActor`, if the Prometheus endpoint is on.
 fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
     let store_seat = Seat::<ChunkStoreMessage>::new();
-    let (node, meter) = (heartbeat.node.clone(), parts.meter.clone());
-    let (replicator_seat, heartbeat_seat) = (node.replicator.seat.clone(), heartbeat.handle.0.clone());
-    let (replicator_arguments, heartbeat_arguments) = (node.clone(), heartbeat.clone());
-    let backup_arguments = backups.clone();
-    let scrub_arguments = ScrubArguments {
-        handle: heartbeat.scrub.clone(),
-        node: node.clone(),
-        endpoint: heartbeat.endpoint.clone(),
-        seeds: heartbeat.seeds.clone(),
-    };
+    let node = &heartbeat.node;
+    let meter = parts.meter.clone();
     let routes = {
         let store = store_seat.clone();
         move || chunk_store_actor::routes(&store)
     };
+
     vec![
-        Child::new("ReplicatorActor", &replicator_seat, move || (ReplicatorActor, replicator_arguments.clone())),
-        Child::new("ChunkStoreActor", &store_seat, move || (ChunkStoreActor(meter.clone()), node.clone())),
-        Child::new("BackupActor", &backups.handle.seat, move || (BackupActor, backup_arguments.clone())),
-        Child::new("ScrubActor", &heartbeat.scrub.seat, move || (ScrubActor, scrub_arguments.clone())),
-        Child::new("HeartbeatActor", &heartbeat_seat, move || (HeartbeatActor, heartbeat_arguments.clone())),
+        child("ReplicatorActor", &node.replicator.seat, node, |node, scope| (ReplicatorActor, node.with_scope(scope))),
+        child("ChunkStoreActor", &store_seat, node, move |node, scope| {
+            (ChunkStoreActor(meter.clone()), node.with_scope(scope))
+        }),
+        child("BackupActor", &backups.handle.seat, backups, |shared, scope| {
+            (BackupActor, BackupArguments { scope, ..shared })
+        }),
+        child("ScrubActor", &heartbeat.scrub.seat, heartbeat, |shared, scope| {
+            let HeartbeatArguments { scrub: handle, node, endpoint, seeds, .. } = shared;
+            (ScrubActor, ScrubArguments { handle, node: node.with_scope(scope), endpoint, seeds })
+        }),
+        child("HeartbeatActor", &heartbeat.handle.0, heartbeat, |shared, scope| {
+            (HeartbeatActor, HeartbeatArguments { node: shared.node.with_scope(scope), ..shared })
+        }),
         listener(parts, routes),
     ]
+}
+
+/// Describes an actor. At each start, `make` creates it from a clone of `shared` and from its new scope.
+fn child<A: Actor, S: Clone + Send + Sync + 'static>(
+    name: &'static str,
+    seat: &Seat<A::Msg>,
+    shared: &S,
+    make: impl Fn(S, Scope) -> (A, A::Arguments) + Send + Sync + 'static,
+) -> Child {
+    let shared = shared.clone();
+    Child::new(name, seat, move |scope| make(shared.clone(), scope))
 }
 
 fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Sync + 'static) -> Child {
     let (parts, seat) = (parts.clone(), Seat::<ListenerMessage>::new());
     let own_seat = seat.clone();
-    Child::new("ListenerActor", &seat, move || {
+    Child::new("ListenerActor", &seat, move |scope| {
         let described = parts.clone();
         let arguments = ListenerArguments {
-            scope: parts.world.scope.clone(),
+            scope,
             endpoint: parts.endpoint.clone(),
             seat: own_seat.clone(),
             routes: routes(),
@@ -151,12 +162,15 @@ fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Syn
 
 fn renewal(parts: &NodeParts) -> Option<Child> {
     let raft = if let RoleParts::Metadata(namespace) = &parts.role { Some(namespace.raft.clone()) } else { None };
-    let arguments = RenewalArguments { endpoint: parts.endpoint.clone(), renewer: parts.renewer.clone()?, raft };
-    Some(Child::new("RenewalActor", &Seat::new(), move || (RenewalActor, arguments.clone())))
+    let renewer = parts.renewer.clone()?;
+
+    Some(child("RenewalActor", &Seat::new(), &parts.endpoint, move |endpoint, scope| {
+        (RenewalActor, RenewalArguments { scope, endpoint, renewer: renewer.clone(), raft: raft.clone() })
+    }))
 }
 
 fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
-    let (scope, parts) = (parts.world.scope.clone(), parts.clone());
+    let parts = parts.clone();
     let listener = parts.machine.as_ref()?.metrics.clone()?;
     let targets = match &parts.role {
         RoleParts::Metadata(namespace) => Some(crate::metrics::targets::of(namespace.clone())),
@@ -166,6 +180,8 @@ fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
         let parts = parts.clone();
         Box::pin(async move { parts.metrics().await })
     });
-    let arguments = MetricsArguments { scope, listener, render, targets };
-    Some(Child::new("MetricsActor", &MetricsSeat::new(), move || (MetricsActor, arguments.clone())))
+
+    Some(child("MetricsActor", &MetricsSeat::new(), &listener, move |listener, scope| {
+        (MetricsActor, MetricsArguments { scope, listener, render: render.clone(), targets: targets.clone() })
+    }))
 }

@@ -298,12 +298,12 @@ impl Cluster {
         Err(ClusterError::NotInTime { what })
     }
 
-    /// Fails if a node had to restart one of its actors.
+    /// Fails if a node had to restart one of its actors, and no injected panic explains that.
     pub async fn check_actors(&self, user: &User) -> Result<(), ClusterError> {
         for member in self.members() {
             let describe = async || user.call(member, &DescribeNode {}).await.ok();
             let restarts = self.wait_for("a node that describes itself", describe).await?.actor_restarts;
-            if restarts > 0 {
+            if restarts > member.injected_panics() {
                 return Err(ClusterError::Restarted { name: member.name(), restarts });
             }
         }

@@ -44,10 +44,11 @@ pub enum FaultKind {
     EmptyDisk,
     DamagedStores,
     BadSector,
+    TaskPanic,
 }
 
 /// All kinds of faults in the order of the enum, each with its name in reports and its effect.
-const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
+const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
     (FaultKind::Crash, "crash", "A node is killed, as by SIGKILL. Everything that it wrote stays."),
     (FaultKind::PowerCut, "power-cut", "A machine loses its power. Unsynced data is lost, torn or kept."),
     (FaultKind::CutSync, "cut-sync", "A machine loses its power in the middle of its next fsync."),
@@ -87,6 +88,7 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
     (FaultKind::EmptyDisk, "empty-disk", "A node returns with an empty disk."),
     (FaultKind::DamagedStores, "damaged-stores", "A node is killed, and its key-value stores do not open again."),
     (FaultKind::BadSector, "bad-sector", "A storage node is killed, and cannot read a sector that it needs to start."),
+    (FaultKind::TaskPanic, "task-panic", "A background task or a worker thread of a node panics."),
 ];
 
 impl FaultKind {

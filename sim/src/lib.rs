@@ -48,6 +48,7 @@ mod stage;
 pub mod story;
 mod swarm;
 pub mod sweep;
+mod task_panic;
 mod tenants;
 mod test_cluster;
 mod trace;
@@ -55,3 +56,6 @@ mod upgrade;
 mod verdict;
 mod work_gate;
 mod world;
+
+pub use machines::panics::SERVICE_TASKS;
+pub use mirrors::panics::MIRROR_TASKS;

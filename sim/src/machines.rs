@@ -6,6 +6,7 @@
 mod drive;
 mod host;
 mod operator;
+pub mod panics;
 mod stored_files;
 mod system;
 
@@ -41,11 +42,16 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let hosts: Vec<Host> = (1..=HOSTS).map(host).collect();
     let files = StoredFiles::new(world.tally().clone());
     let operator = Operator::new(world, user, &hosts, &files);
+    let mut panic_random = world.random("panics");
     let work = async {
         for _ in 0..3 {
             operator.join().await?;
         }
+        operator.until_alive().await?;
+        panics::check_each_task(&hosts[0], world.tally()).await?;
+
         for _ in 0..EPISODES {
+            panics::inject_at_random(&hosts, &mut panic_random);
             operator.act().await?;
             cluster.check()?;
             files.check(&hosts)?;

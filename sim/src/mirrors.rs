@@ -6,6 +6,7 @@ pub mod held_snapshots;
 pub mod late_run;
 pub mod lost_base;
 mod operator;
+pub mod panics;
 mod site;
 pub mod speed;
 mod tree;
@@ -17,7 +18,7 @@ use crate::scenario::alive_tasks;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
-use dfs_client::{ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions};
+use dfs_client::{ClientSettings, FileName, RoundLimits, RoundProgress, TargetOptions};
 use dfs_core::id::SnapshotId;
 use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAuthor};
 use site::{Direction, ROOT, Site};
@@ -96,6 +97,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         Box::pin(life.operate()).await?;
     }
     life.catch_up().await?;
+    Box::pin(life.survive_panics()).await?;
     life.check_journal().await?;
     let MirrorLife { mut clusters, direction, .. } = life;
     if !std::ptr::eq(direction.source, &first) {
@@ -217,10 +219,7 @@ async fn write_once(site: &Site, journal: &RefCell<Vec<String>>, random: &mut Ra
 
 /// Runs the service of the first machine. Returns only with a failure.
 async fn serve(direction: &Direction<'_>, limits: RoundLimits) -> Verdict {
-    let (client, connect) = (direction.target_client(1)?, |settings| direction.source_client(1, settings));
-    let mut runner = MirrorRunner::new(&client, direction.target.root, "first", &connect);
-    (runner.limits, runner.verification_interval) = (limits, VERIFICATION_INTERVAL);
-    runner.run().await;
+    direction.supervised(limits).run(direction.service_world()).await?;
     Err("the key of the mirror is revoked".into())
 }
 

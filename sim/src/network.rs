@@ -110,7 +110,7 @@ impl SimNetwork {
         let start = trace.start();
         let network =
             SimNetwork(Arc::new(NetworkShared { trace, start, arrivals: Notify::new(), state: Mutex::new(state) }));
-        scope.spawn(network.clone().pump());
+        scope.spawn_request(network.clone().pump());
         network
     }
 

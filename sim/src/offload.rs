@@ -6,10 +6,9 @@
 
 use crate::disk::SimDisk;
 use crate::random::{Random, Seed};
-use dfs_transport::world::{Job, Lane, LaneQueue, Offload, Scope, TaskThread};
+use dfs_transport::world::{Job, LaneQueue, Offload, Scope, TaskThread};
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::RangeInclusive;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -103,42 +102,42 @@ impl SimOffload {
         }
     }
 
-    /// Runs one job. If the job panics, no result is delivered, as in production.
+    /// Runs one job. Jobs catch their own panics.
     async fn perform(&self, job: Job) {
         self.wait(|delays| delays.before_ms_min..=delays.before_ms_max).await;
-        if let Ok(deliver) = catch_unwind(AssertUnwindSafe(job)) {
-            let disk = self.state().disk.clone();
-            if let Some(disk) = disk {
-                let syncing = disk.take_syncing();
-                disk.until_syncs_return().await;
-                if !syncing.is_zero() {
-                    tokio::time::sleep(syncing).await;
-                }
+        let deliver = job();
+
+        let disk = self.state().disk.clone();
+        if let Some(disk) = disk {
+            let syncing = disk.take_syncing();
+            disk.until_syncs_return().await;
+            if !syncing.is_zero() {
+                tokio::time::sleep(syncing).await;
             }
-            self.wait(|delays| 0..=delays.after_ms_max).await;
-            deliver();
         }
+        self.wait(|delays| 0..=delays.after_ms_max).await;
+        deliver();
     }
 }
 
 impl Offload for SimOffload {
-    fn lane(&self, scope: &Scope, name: &str) -> Lane {
+    fn lane(&self, scope: &Scope, _: &str) -> Arc<dyn LaneQueue> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let offload = self.clone();
         let queued = Arc::<AtomicU64>::default();
         let queue = QueuedJobs { jobs: sender, queued: queued.clone(), offload: self.clone() };
-        scope.spawn(async move {
+        scope.spawn_request(async move {
             while let Some(job) = receiver.recv().await {
                 offload.perform(job).await;
                 queued.fetch_sub(1, Ordering::Relaxed);
             }
         });
-        Lane::new(name, Arc::new(queue))
+        Arc::new(queue)
     }
 
     fn blocking(&self, scope: &Scope, job: Job) {
         let offload = self.clone();
-        scope.spawn(async move { offload.perform(job).await });
+        scope.spawn_request(async move { offload.perform(job).await });
     }
 
     fn thread(&self, scope: &Scope, _: &str) -> std::io::Result<TaskThread> {
@@ -171,6 +170,7 @@ impl LaneQueue for QueuedJobs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_core::task::TaskName;
     use std::sync::atomic::AtomicU32;
     use tokio::time::Instant;
 
@@ -182,7 +182,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lane_delivers_in_order_and_survives_a_panic() {
         let scope = scope();
-        let lane = scope.lane("test");
+        let lane = scope.lane(TaskName::ChunkWrites);
         let delivered: Arc<Mutex<Vec<u32>>> = Arc::default();
         for number in 0..20 {
             let delivered = delivered.clone();
@@ -256,13 +256,13 @@ mod tests {
     async fn the_longest_queue_of_any_lane_is_recorded() {
         let offload = SimOffload::new(Seed::new(1), WorkDelays::default());
         let scope = Scope::new("test", Arc::new(offload.clone()));
-        let (one, other) = (scope.lane("one"), scope.lane("other"));
+        let (one, other) = (scope.lane(TaskName::ChunkWrites), scope.lane(TaskName::ChunkWrites));
         for _ in 0..3 {
             one.post(|| (), |()| {});
             other.post(|| panic!("a job that fails"), |()| {});
         }
         one.run(|| ()).await.unwrap();
-        other.run(|| ()).await.unwrap();
+        assert!(other.run(|| ()).await.is_err(), "no job runs after a panic");
         assert_eq!(offload.most_queued(), 4);
         one.run(|| ()).await.unwrap();
         assert_eq!(offload.most_queued(), 4, "finished jobs are not queued");
@@ -277,10 +277,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_killed_scope_runs_no_jobs() {
         let scope = scope();
-        let lane = scope.lane("test");
+        let lane = scope.lane(TaskName::ChunkWrites);
         scope.kill();
         assert!(lane.run(|| ()).await.is_err());
         assert!(scope.blocking(|| ()).await.is_err());
-        assert!(scope.lane("late").run(|| ()).await.is_err());
+        assert!(scope.lane(TaskName::ChunkWrites).run(|| ()).await.is_err());
     }
 }

@@ -47,7 +47,7 @@ impl Process {
     /// Lets the process run only for the last tenth of each `period`. The scheduler is a task of `simulation`.
     pub fn starve(&self, simulation: &Scope, period: Duration) {
         let process = self.clone();
-        let scheduler = simulation.spawn(async move {
+        let scheduler = simulation.spawn_request(async move {
             while !process.scope.is_killed() {
                 process.change(|state| state.is_preempted = true);
                 sleep(period * 9 / 10).await;
@@ -77,7 +77,7 @@ impl Process {
             match step.await {
                 Some(done) => return done,
                 // A task of the process ends when the process runs again.
-                None => drop(self.scope.spawn(async {}).await),
+                None => drop(self.scope.spawn_request(async {}).await),
             }
         }
     }

@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn the_panic_of_a_task_is_counted() {
         let report = run(settings(), async |world| {
-            let task = world.scope().spawn(async { panic!("a task that fails") });
+            let task = world.scope().spawn_request(async { panic!("a task that fails") });
             assert!(task.await.is_err());
         });
         assert_eq!((report.outcome, report.panics.count), (Ok(()), 1));

@@ -13,6 +13,7 @@ mod lock;
 mod losses;
 mod metadata;
 mod mount;
+mod mount_panic;
 mod nodes;
 mod objects;
 mod operation;
@@ -20,6 +21,7 @@ mod operator;
 mod packets;
 mod repair;
 mod retirement;
+mod task_panic;
 mod tenants;
 mod upgrade;
 

@@ -20,8 +20,10 @@ mod member_copies;
 mod member_disks;
 mod members;
 mod metadata;
+pub mod mount_panics;
 mod mounts;
 mod names;
+mod node_panics;
 mod objects;
 mod operators;
 mod packets;
@@ -126,6 +128,7 @@ impl Story {
             locks::all(),
             names::all(),
             mounts::all(),
+            mount_panics::all(),
             write_back::all(),
             random_writes::all(),
             uploads::all(),
@@ -147,6 +150,7 @@ impl Story {
             stopping::all(),
             repair::all(),
             guards::all(),
+            node_panics::all(),
             tenants::all(),
             objects::all(),
             keepers::all(),

@@ -26,12 +26,13 @@ use crate::oracle::Oracle;
 use crate::process::Process;
 use crate::random::Random;
 use crate::scenario::NO_TASK_IS_LEFT;
+use crate::task_panic::tasks_of;
 use crate::trace::Trace;
 use crate::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::world::{Machine, MachineSnapshot, SimWorld};
 use dfs_core::id::Role;
 use dfs_engine::chunk_store::inspect::owner;
-use dfs_transport::world::Scope;
+use dfs_transport::world::{Intensity, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -68,6 +69,9 @@ const SHORT_READS_PPM: u32 = 300_000;
 
 /// Maximum number of bits that one [`FaultKind::Rot`] flips.
 const ROTTEN_BITS_MAX: u64 = 12;
+
+/// Maximum number of steps that a task takes before a [`FaultKind::TaskPanic`].
+const STEPS_BEFORE_PANIC_MAX: u64 = 6;
 
 /// A running cluster, the faults that are injected into it, and the invariants that it must keep.
 pub struct TestCluster {
@@ -240,6 +244,7 @@ impl TestCluster {
                 self.cluster.member_mut(node)?.move_to_next_port();
             }
             FaultKind::OlderLog => self.restore_older_log(node)?,
+            FaultKind::TaskPanic => self.inject_random_panic(node)?,
             FaultKind::Cloned => self.clone_running(node).await?,
             FaultKind::RottenSnapshot => self.rot_snapshot(node)?,
             FaultKind::OlderDisk | FaultKind::EmptyDisk => {
@@ -308,6 +313,10 @@ impl TestCluster {
                 self.restart_if_failed(node).await?;
             }
             FaultKind::ShortReads => machine.disk().set_short_reads(0),
+            FaultKind::TaskPanic => {
+                self.cluster.member(node)?.cancel_panic();
+                self.start(node).await?;
+            }
             // The others leave nothing to undo.
             _ => {}
         }
@@ -336,6 +345,7 @@ impl TestCluster {
         self.run_all_processes();
         for name in self.cluster.names() {
             self.remove_clone(name);
+            self.cluster.member(name)?.cancel_panic();
             let machine = self.machine(name)?;
             let slows = |kind| matches!(kind, FaultKind::SlowDisk | FaultKind::StallingDisk);
             if faults.iter().any(|fault| fault.node == name && slows(fault.kind)) {
@@ -384,7 +394,8 @@ impl TestCluster {
     /// A node has stopped, and no injected fault explains it.
     pub fn check(&self) -> Verdict {
         self.tally.checked(NODES_STAY, 1);
-        for member in self.cluster.members().filter(|member| !self.excused.contains(&member.name())) {
+        let is_excused = |member: &Member| self.excused.contains(&member.name()) || member.has_exited_after_panic();
+        for member in self.cluster.members().filter(|member| !is_excused(member)) {
             member.check().map_err(|error| Failure::crash(NODES_STAY, error))?;
         }
         Ok(())
@@ -424,6 +435,21 @@ impl TestCluster {
         self.faults.iter().any(|fault| fault.kind == kind && fault.node == node)
     }
 
+    /// Makes a random task of a node panic, at once or in the middle of its work.
+    fn inject_random_panic(&mut self, node: NodeName) -> Verdict {
+        let tasks = tasks_of(node.role);
+        let task = tasks[self.random.within(0..=tasks.len() as u64 - 1) as usize];
+        let steps = if self.random.chance(500_000) { 0 } else { self.random.within(1..=STEPS_BEFORE_PANIC_MAX) };
+
+        // Stay within the supervisor's budget, so that a node that gives up fails the run.
+        let member = self.cluster.member_mut(node)?;
+        if member.injected_panics() < Intensity::DEFAULT.restarts as u64 {
+            self.trace.record("panic", format_args!("{node} {task} after {steps} steps"));
+            member.inject_panic(task, u32::try_from(steps)?);
+        }
+        Ok(())
+    }
+
     /// Cuts the power of a machine in its next fsync, or after [`SYNC_WITHIN`] without one.
     async fn cut_sync(&mut self, node: NodeName) -> Verdict {
         let member = self.cluster.member_mut(node)?;
@@ -459,6 +485,9 @@ impl TestCluster {
             return Ok(());
         }
         let member = self.cluster.member_mut(node)?;
+        if member.has_exited_after_panic() {
+            member.crash(Crash::Process);
+        }
         if !member.runs() {
             self.trace.record("start", format_args!("{node}"));
             self.excused.remove(&node);

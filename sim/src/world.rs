@@ -347,7 +347,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put("key", "value");
         store.commit(batch, Durability::Synced).unwrap();
-        let task = booted.world.scope.spawn(std::future::pending::<()>());
+        let task = booted.world.scope.spawn_request(std::future::pending::<()>());
         booted.world.network.bind(machine.socket_address(9)).unwrap();
 
         let mut order = Vec::new();
@@ -376,7 +376,7 @@ mod tests {
         let sender = peer.world.network.bind(other.socket_address(9)).unwrap();
         let (received, worked) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
         let count = received.clone();
-        booted.world.scope.spawn(async move {
+        booted.world.scope.spawn_request(async move {
             let (mut buffer, mut metas) = ([0; 2048], [RecvMeta::default()]);
             loop {
                 let mut next = [IoSliceMut::new(&mut buffer)];
@@ -384,7 +384,7 @@ mod tests {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
-        let (lane, count) = (booted.world.scope.lane("lane"), worked.clone());
+        let (lane, count) = (booted.world.scope.lane(dfs_core::task::TaskName::ChunkWrites), worked.clone());
         one.pause();
         assert!(one.is_paused() && !other.is_paused());
         lane.post(move || count.fetch_add(1, Ordering::Relaxed), |_| {});
@@ -403,7 +403,7 @@ mod tests {
         one.pause();
         one.crash(Crash::Process, || {});
         assert!(!one.is_paused());
-        one.boot().world.scope.spawn(async {}).await.expect("a pause ends with a crash");
+        one.boot().world.scope.spawn_request(async {}).await.expect("a pause ends with a crash");
     }
 
     fn put(booted: &MachineResources, key: &str) {

@@ -62,7 +62,7 @@ async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first: u64) -> Ve
     let sealed: Arc<Mutex<Vec<u64>>> = Arc::default();
     for writer in 0..WRITERS {
         let (store, sealed) = (store.clone(), sealed.clone());
-        scope.spawn(async move {
+        scope.spawn_request(async move {
             for number in (first + writer..first + CHUNKS).step_by(WRITERS as usize) {
                 let bytes = conformance::content(number, length(number));
                 conformance::put(&store, conformance::chunk(number), Epoch(1), &bytes).await.unwrap();

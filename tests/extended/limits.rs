@@ -33,6 +33,7 @@ fn peak_memory(cluster: &Cluster, node: &str) -> u64 {
 }
 
 /// Creates empty files with long names, so that listings are large.
+#[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 async fn create_files(cluster: &Cluster) {
     let creator = Arc::new(TestPeer::new(cluster, Role::Admin, "creator"));
     let metadata = destination(cluster, "metadata-1");

@@ -14,6 +14,7 @@ mod matrix;
 mod model;
 mod names;
 mod ordering;
+mod panics;
 mod people;
 mod programs;
 mod quotas;

@@ -28,16 +28,18 @@ use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Peers};
 use crate::renewal;
 use crate::validator::PeerValidator;
-use crate::world::{OwnedTask, Task, World};
+use crate::world::{OwnedTask, QuicRuntime, World};
 use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
 use dfs_core::build::Build;
 use dfs_core::id::{ClusterId, ClusterIdentity, Incarnation, KeyId, NodeId, Role};
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::membership::CertifiedSignature;
+use futures_util::future::BoxFuture;
 use socket::PacketSocket;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -204,10 +206,16 @@ impl Endpoint {
     /// [`BindError`] names the setting that cannot be used.
     pub fn bind(world: &World, identity: Identity, settings: EndpointSettings) -> Result<Endpoint, BindError> {
         let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
-        let mut tasks = vec![world.scope.spawn(validator.clone().close_expired()).owned()];
+        let close_expired = {
+            let validator = validator.clone();
+            move || validator.clone().close_expired()
+        };
+        let mut tasks = vec![world.scope.spawn_restartable(TaskName::CertificateExpiry, close_expired)];
+
         if let Some(store) = identity.store() {
-            tasks.push(world.scope.spawn(renewal::follow(world.clone(), identity.clone(), store)).owned());
+            tasks.push(renewal::spawn_reload(world.clone(), identity.clone(), store));
         }
+
         Endpoint::open(world, identity, settings, validator, tasks)
     }
 
@@ -236,7 +244,7 @@ impl Endpoint {
         let failed = |source| BindError::Socket { address: settings.listen, source };
         let socket = BatchingSocket::new(world.network.bind(settings.listen).map_err(failed)?, world.scope.clone());
         let socket = Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(failed)?);
-        let (config, runtime) = (configs.endpoint.clone(), Arc::new(world.scope.clone()));
+        let (config, runtime) = (configs.endpoint.clone(), QuicRuntime::new(&world.scope));
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime).map_err(failed)?;
         let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
         let shared = Arc::new(Shared {
@@ -391,11 +399,11 @@ impl Endpoint {
         self.peers.clone()
     }
 
-    /// Accepts connections and passes each request to `dispatch`. The returned task ends when the endpoint is closed.
-    /// Aborting the task stops new connections only.
-    pub fn serve(&self, dispatch: Arc<dyn Dispatch>) -> Task<()> {
+    /// Accepts connections and passes each request to `dispatch`. The returned future ends when the endpoint is closed.
+    /// Dropping it stops new connections only.
+    pub fn serve(&self, dispatch: Arc<dyn Dispatch>) -> BoxFuture<'static, ()> {
         self.shared.quinn.set_server_config(Some(self.shared.configs.server.clone()));
-        self.shared.world.scope.spawn(server::serve(self.shared.clone(), dispatch))
+        Box::pin(server::serve(self.shared.clone(), dispatch))
     }
 
     /// Returns how many connections or requests were rejected for this reason since the endpoint was created.

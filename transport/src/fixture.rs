@@ -9,6 +9,7 @@ use crate::peers::Destination;
 use crate::world::{WallClock, World};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::time::WallTime;
 use dfs_core::wire::{Request, Service};
 use serde::{Deserialize, Serialize};
@@ -94,7 +95,9 @@ pub(crate) fn serve<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    endpoint.serve(Arc::new(Handler { world: world.clone(), handler }));
+    world
+        .scope
+        .spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Handler { world: world.clone(), handler })));
 }
 
 struct Handler<H> {
@@ -109,8 +112,8 @@ where
 {
     fn dispatch(&self, inbound: InboundRequest) {
         match inbound.decode::<Echo>() {
-            Ok(request) => drop(self.world.scope.spawn((self.handler)(request, inbound.into_exchange()))),
-            Err(refusal) => drop(self.world.scope.spawn(refuse(inbound.into_exchange(), refusal))),
+            Ok(request) => drop(self.world.scope.spawn_request((self.handler)(request, inbound.into_exchange()))),
+            Err(refusal) => drop(self.world.scope.spawn_request(refuse(inbound.into_exchange(), refusal))),
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::address::HostAddress;
 use crate::encoded::{EncodedRequest, ReceivedMessage, decode_reply};
 use crate::endpoint::Endpoint;
 use crate::exchange::CallError;
+use crate::gauge::Gauge;
 use crate::lock::Mutex;
 use crate::peers::{CertificateFault, ConnectionClass, Destination, UnreachableReason};
 use crate::world::Stopwatch;
@@ -17,6 +18,7 @@ use dfs_core::id::Role;
 use dfs_core::leader::{LeaderSearch, MetadataNode};
 use dfs_core::limit::{LEADER_BACKOFF, METADATA_ATTEMPT_MS};
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{Leadership, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
 use futures_util::future::BoxFuture;
@@ -36,8 +38,8 @@ pub struct MetadataLeader {
     search: Arc<Mutex<LeaderSearch>>,
     /// Number of nodes to ask until the host names in `seeds` are resolved again.
     until_resolved: AtomicUsize,
-    /// True while host names are being resolved in the background.
-    is_resolving: Arc<AtomicBool>,
+    /// The lookups of host names that run in the background.
+    lookups: Gauge,
     /// When this value was created. All times in `search` are relative to this one.
     started: Instant,
     reached: AtomicBool,
@@ -82,7 +84,7 @@ impl MetadataLeader {
             patience,
             search: Arc::default(),
             until_resolved: AtomicUsize::new(0),
-            is_resolving: Arc::default(),
+            lookups: Gauge::default(),
             started: Instant::now(),
             reached: AtomicBool::new(false),
         }
@@ -227,13 +229,13 @@ impl MetadataLeader {
             if known == 0 {
                 resolving.await;
             } else if self.seeds.iter().any(|seed| matches!(seed, HostAddress::Name { .. }))
-                && !self.is_resolving.swap(true, Ordering::Relaxed)
+                && self.lookups.value() == 0
             {
                 // Name servers may be slow or down. The known nodes are asked meanwhile.
-                let is_resolving = Arc::clone(&self.is_resolving);
-                drop(self.endpoint.world().scope.spawn(async move {
+                let lookup = self.lookups.enter();
+                drop(self.endpoint.world().scope.spawn_transient(TaskName::NameLookup, async move {
                     resolving.await;
-                    is_resolving.store(false, Ordering::Relaxed);
+                    drop(lookup);
                 }));
             }
         }

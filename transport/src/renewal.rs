@@ -12,9 +12,11 @@ mod renewer;
 pub use renewer::{RenewalError, Renewer};
 
 use crate::identity::{Identity, IdentityStore};
-use crate::world::World;
+use crate::world::{OwnedTask, World};
 use dfs_core::health::EXPIRY_WARNING;
+use dfs_core::task::TaskName;
 use dfs_core::time::WallTime;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -25,8 +27,14 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the same warnings are repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// Spawns the task that reloads `identity` from `store`.
+pub(crate) fn spawn_reload(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> OwnedTask<()> {
+    let scope = world.scope.clone();
+    scope.spawn_restartable(TaskName::CertificateReload, move || follow(world.clone(), identity.clone(), store.clone()))
+}
+
 /// Uses a renewed certificate as soon as its files are complete, and warns while it or the authority expires soon.
-pub(crate) async fn follow(world: World, identity: Identity, store: Arc<dyn IdentityStore>) {
+async fn follow(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> Infallible {
     // The process may have a newer certificate than its files, if it cannot write them.
     let mut stored = identity.chain();
     let (mut failure, mut logged, mut logged_at) = (None, Vec::new(), Instant::now());
@@ -39,7 +47,7 @@ pub(crate) async fn follow(world: World, identity: Identity, store: Arc<dyn Iden
         }
         sleep(RELOAD_INTERVAL).await;
         let store = store.clone();
-        let Ok(loaded) = world.scope.blocking(move || store.load()).await else { return };
+        let Ok(loaded) = world.scope.blocking(move || store.load()).await else { continue };
         let renewed = loaded.and_then(|loaded| {
             let is_new = loaded.chain() != stored && identity.renew(&loaded, world.wall_clock.now())?;
             stored = loaded.chain();

@@ -13,6 +13,7 @@ use crate::world::WallClock;
 use dfs_core::id::{History, KeyId, NodeId, Role};
 use dfs_core::model::Revoked;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +166,7 @@ impl PeerValidator {
     }
 
     /// Closes each connection when its certificate expires. Never returns.
-    pub(crate) async fn close_expired(self: Arc<Self>) {
+    pub(crate) async fn close_expired(self: Arc<Self>) -> Infallible {
         loop {
             let _ = timeout(self.close_invalid(), self.expires_soon.notified()).await;
         }

@@ -3,7 +3,7 @@
 //! Production and simulation use different implementations of these interfaces. Timeouts and delays need no interface:
 //! all code uses tokio's clock, which a simulation controls.
 //!
-//! - [`Scope`] owns all tasks of a node, and can end all of them at once.
+//! - [`Scope`] spawns all tasks of a node, reports their failures to their owners, and can end all of them at once.
 //! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
 //! - [`Lane`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
 //!   delays in simulation.
@@ -11,14 +11,20 @@
 //! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
 //!   accesses these.
 
+mod failure;
+mod injection;
 mod lane;
 pub mod production;
+mod quic_runtime;
 mod running_time;
 mod scope;
+mod spawn;
 mod thread;
 mod turns;
 
+pub use failure::{Intensity, RestartBudget, TaskFailure, TaskRestarts, TaskStatistics};
 pub use lane::{Delivery, Job, Lane, LaneQueue};
+pub use quic_runtime::QuicRuntime;
 pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
 pub use thread::TaskThread;
@@ -117,6 +123,14 @@ pub struct World {
     pub entropy: Entropy,
     /// Opens the node's UDP sockets and resolves host names.
     pub network: Arc<dyn Network>,
+}
+
+impl World {
+    /// Returns the same clock, randomness and network, with tasks that are spawned through `scope`.
+    #[must_use]
+    pub fn with_scope(&self, scope: Scope) -> World {
+        World { scope, ..self.clone() }
+    }
 }
 
 impl fmt::Debug for World {

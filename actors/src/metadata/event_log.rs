@@ -9,6 +9,7 @@ use dfs_core::wire::metadata::{Decision, Event};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -44,7 +45,7 @@ impl EventLog {
     }
 
     /// Writes the events while this node is the leader.
-    pub(crate) async fn write(self, raft: RaftHandle) {
+    pub(crate) async fn write(self, raft: RaftHandle) -> Infallible {
         loop {
             sleep(WRITE_INTERVAL).await;
             let mut events = std::mem::take(&mut *self.waiting.lock());

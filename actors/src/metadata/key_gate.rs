@@ -17,6 +17,7 @@ use dfs_transport::identity::PeerIdentity;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -145,7 +146,7 @@ impl KeyGate {
     }
 
     /// Shows the key of this metadata node to the leader, which otherwise sees it only in the Raft protocol. Never returns.
-    pub(crate) async fn list_own_key(self) {
+    pub(crate) async fn list_own_key(self) -> Infallible {
         let (mut states, mut listed) = (self.raft.states(), None);
         loop {
             let ready = states.wait_for(|state| state.level.has(Behaviour::KeyAdmission) && state.leader.is_some());

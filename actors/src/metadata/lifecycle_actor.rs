@@ -7,9 +7,11 @@
 use dfs_core::limit::LIFECYCLE_PAUSE_MS;
 use dfs_core::meta::LifecyclePass;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope, WallClock};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -46,11 +48,11 @@ impl Actor for LifecycleActor {
         _: ActorRef<LifecycleMessage>,
         arguments: LifecycleArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.clone().spawn(expire_regularly(arguments)).owned())
+        Ok(arguments.scope.clone().spawn_permanent(TaskName::Lifecycle, expire_regularly(arguments)))
     }
 }
 
-async fn expire_regularly(arguments: LifecycleArguments) {
+async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
     let (mut pass, mut pause) = (LifecyclePass::default(), RETRY_PAUSE);
     loop {
         sleep(pause).await;

@@ -31,6 +31,7 @@ use dfs_core::placement::PlacementCandidate;
 use dfs_core::repair::NodeFacts;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::slowness::SlowPeer;
+use dfs_core::task::TaskName;
 use dfs_core::time::FileTime;
 use dfs_core::traffic::{TrafficSample, TrafficTracker};
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
@@ -41,6 +42,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use futures_util::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -191,13 +193,13 @@ impl WatcherState {
         self.arguments.repair.deposed();
         let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
         let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
-        let polling = scope.spawn(poll_registered(raft.clone(), me.clone())).owned();
-        let reclaiming = scope.spawn(freed.clone().reclaim(raft.clone())).owned();
+        let polling = scope.spawn_permanent(TaskName::NodeHealth, poll_registered(raft.clone(), me.clone()));
+        let reclaiming = scope.spawn_permanent(TaskName::SpaceReclaim, freed.clone().reclaim(raft.clone()));
         let leadership = raft.leadership();
         if let Some(leader) = leadership.leader {
             events.add(Decision::LeaderElected { leader: leader.node, term: leadership.term });
         }
-        let recording = scope.spawn(events.clone().write(raft.clone())).owned();
+        let recording = scope.spawn_permanent(TaskName::EventLog, events.clone().write(raft.clone()));
         self.leadership = Some(Leadership {
             tracker,
             traffic: TrafficTracker::new(leadership.term, raft.cluster_time(), self.started.elapsed()),
@@ -264,7 +266,12 @@ impl WatcherState {
         if draining.is_none()
             && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
         {
-            *draining = Some(self.arguments.scope.spawn(drain(self.arguments.clone(), node, errors)).owned());
+            *draining = Some(
+                self.arguments
+                    .scope
+                    .spawn_transient(TaskName::AutomaticDrain, drain(self.arguments.clone(), node, errors))
+                    .owned(),
+            );
         }
         self.arguments.repair.observed(Observation {
             listened: tracker.has_listened(now),
@@ -288,7 +295,7 @@ impl Actor for NodeWatcher {
         // If the watcher restarts while this node is the leader, the `RepairScheduler` must start over too.
         arguments.repair.deposed();
         let following = follow_leadership(arguments.raft.clone(), me);
-        let following = arguments.scope.spawn(following).owned();
+        let following = arguments.scope.spawn_permanent(TaskName::Leadership, following);
         Ok(WatcherState { arguments, started: Instant::now(), leadership: None, _following: following })
     }
 
@@ -373,7 +380,7 @@ async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
 }
 
 /// Sends all registered storage nodes to the watcher at each [`HEALTH_INTERVAL`].
-async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
+async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> Infallible {
     loop {
         let _ = me.send_message(WatcherMessage::Registered(raft.storage_nodes()));
         sleep(HEALTH_INTERVAL).await;
@@ -382,7 +389,7 @@ async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
 
 /// Sends a message to the watcher when this node becomes leader or loses the leadership, and when the settings of the
 /// cluster change while it leads.
-async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
+async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'static str {
     let mut states = raft.states();
     // If this node is the leader: its term, and the settings that the watcher received last.
     let mut leads: Option<(u64, ClusterSettings)> = None;
@@ -421,7 +428,7 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
         // Confirming the leadership may succeed later, even if the Raft state does not change.
         let changed = if is_settled { change.await } else { timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(())) };
         if changed.is_err() {
-            return;
+            return "the Raft engine no longer reports its state";
         }
     }
 }

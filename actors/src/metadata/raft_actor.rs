@@ -12,12 +12,13 @@ use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::meta::{self, Tick};
+use dfs_core::task::TaskName;
 use dfs_engine::raft::{RAFT, RaftHandle};
 use dfs_supervision::seat::Seat;
-use dfs_supervision::supervisor::fail_when;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -60,7 +61,7 @@ pub struct RaftActorState {
     scope: Scope,
     raft: RaftHandle,
     #[allow(dead_code, reason = "held: they end with the actor")]
-    tasks: [OwnedTask<()>; 7],
+    tasks: [OwnedTask<()>; 5],
 }
 
 impl Actor for RaftActor {
@@ -70,26 +71,18 @@ impl Actor for RaftActor {
 
     async fn pre_start(
         &self,
-        me: ActorRef<RaftMessage>,
+        _: ActorRef<RaftMessage>,
         RaftArguments { scope, raft, endpoint, revocations, keys }: RaftArguments,
     ) -> Result<RaftActorState, ActorProcessingErr> {
         // The listener starts later, so it refuses revoked peers from its start. After a failure, the task tries again.
         let _ = revocations.catch_up().await;
-        let (engine, peers) = (raft.clone(), endpoint.clone());
-        let outdated = async move {
-            peers.outdated().await;
-            "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
-             then run `dfs-cli disks replace NODE` (without the service: --join)"
-                .to_owned()
-        };
+
         let tasks = [
-            fail_when(&scope, me.clone(), async move { format!("the Raft engine stopped: {}", engine.failed().await) }),
-            fail_when(&scope, me, outdated),
-            scope.spawn(learn_cluster(raft.clone(), endpoint)).owned(),
-            scope.spawn(revocations.follow()).owned(),
-            scope.spawn(keys.list_own_key()).owned(),
-            scope.spawn(tick(raft.clone())).owned(),
-            scope.spawn(raft.clone().watch_members()).owned(),
+            scope.spawn_permanent(TaskName::RaftHealth, until_unusable(raft.clone(), endpoint.clone())),
+            scope.spawn_transient(TaskName::ClusterId, learn_cluster(raft.clone(), endpoint)).owned(),
+            scope.spawn_permanent(TaskName::Revocations, revocations.follow()),
+            scope.spawn_permanent(TaskName::KeyRegistration, keys.list_own_key()),
+            scope.spawn_permanent(TaskName::ClusterTime, tick(raft.clone())),
         ];
         Ok(RaftActorState { scope, raft, tasks })
     }
@@ -106,6 +99,19 @@ impl Actor for RaftActor {
     }
 }
 
+/// Waits until this node can no longer take part in Raft, and returns the reason.
+async fn until_unusable(raft: RaftHandle, endpoint: Endpoint) -> String {
+    tokio::select! {
+        biased;
+        failure = raft.failed() => format!("the Raft engine stopped: {failure}"),
+        () = endpoint.outdated() => {
+            "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
+             then run `dfs-cli disks replace NODE` (without the service: --join)"
+                .to_owned()
+        }
+    }
+}
+
 /// Sets the cluster id of the endpoint once the Raft state contains it. From then on, the endpoint refuses peers of
 /// other clusters.
 async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
@@ -119,7 +125,7 @@ async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
 
 /// Regularly writes cluster time, the clock that all metadata nodes share, to the Raft log. Does this only while this
 /// node is the leader and [`meta::needs_ticks`] returns true.
-async fn tick(raft: RaftHandle) {
+async fn tick(raft: RaftHandle) -> Infallible {
     loop {
         sleep(TICK_INTERVAL).await;
         if !raft.is_leader() || raft.check_history().is_err() {

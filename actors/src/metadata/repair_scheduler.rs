@@ -14,6 +14,7 @@
 //! `dfs_core::repair` decides which copies to make, its [`Balancer`] which ones to move or delete, and its [`Converter`] which
 //! groups get parity.
 
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::NodeMode;
 mod announcer;
 mod round;
@@ -322,7 +323,7 @@ impl RepairState {
             let round = RepairRound::read(&arguments, due, page, searches).await;
             let _ = me.send_message(RepairMessage::Read(Box::new(round)));
         };
-        progress.reading = Some(self.arguments.scope.spawn(reading).owned());
+        progress.reading = Some(self.arguments.scope.spawn_transient(TaskName::RepairScan, reading).owned());
     }
 
     /// Plans the repair of the groups of chunks that were read, and queues orders for the storage nodes.
@@ -406,7 +407,7 @@ impl RepairState {
             }
             let _ = me.send_message(RepairMessage::Advanced);
         };
-        *advancing = Some(self.arguments.scope.spawn(write).owned());
+        *advancing = Some(self.arguments.scope.spawn_transient(TaskName::CodingProgress, write).owned());
     }
 
     /// Replies to a heartbeat with the orders for this storage node, unless the caller no longer waits for the reply.

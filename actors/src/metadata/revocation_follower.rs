@@ -16,6 +16,7 @@ use dfs_transport::identity::PeerIdentity;
 use dfs_transport::peers::{CertificateFault, ConnectionClass, Destination};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -68,7 +69,7 @@ impl RevocationFollower {
     }
 
     /// Passes each change of the list or of the members. Never returns.
-    pub(crate) async fn follow(self) {
+    pub(crate) async fn follow(self) -> Infallible {
         let mut states = self.raft.states();
         // The members according to nodes that have applied at least as much as this one, if this node does not know them.
         let mut vouched = BTreeSet::new();

@@ -13,11 +13,13 @@ use dfs_core::limit::{FORGOTTEN_SESSIONS_MAX, LOCK_WAITERS_MAX};
 use dfs_core::meta::{self, Caller, ClaimPass, ExpireSession, ForgetSessions};
 use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{Decision, EndSession};
 use dfs_engine::raft::RaftHandle;
 use dfs_supervision::seat::Seat;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, broadcast};
@@ -146,7 +148,7 @@ impl Actor for SessionWatcher {
         _: ActorRef<SessionMessage>,
         arguments: SessionArguments,
     ) -> Result<SessionState, ActorProcessingErr> {
-        let checking = arguments.scope.clone().spawn(check_regularly(arguments)).owned();
+        let checking = arguments.scope.clone().spawn_permanent(TaskName::SessionExpiry, check_regularly(arguments));
         Ok(SessionState { leases: LeaseTable::default(), checked: None, _checking: checking })
     }
 
@@ -176,9 +178,11 @@ impl SessionState {
     }
 }
 
-async fn check_regularly(arguments: SessionArguments) {
+async fn check_regularly(arguments: SessionArguments) -> Infallible {
     let mut pass = ClaimPass::default();
-    for round in (0..CHECKS_PER_SWEEP).cycle() {
+    let mut round = 0;
+
+    loop {
         sleep(CHECK_INTERVAL).await;
         if arguments.raft.is_leader()
             && arguments.raft.check_history().is_ok()
@@ -186,6 +190,7 @@ async fn check_regularly(arguments: SessionArguments) {
         {
             tracing::debug!(%refusal, "the sessions were not checked");
         }
+        round = (round + 1) % CHECKS_PER_SWEEP;
     }
 }
 

@@ -5,9 +5,11 @@
 
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope, WallClock};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -42,11 +44,11 @@ impl Actor for SnapshotScheduler {
         _: ActorRef<SchedulerMessage>,
         arguments: ScheduleArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.clone().spawn(run_regularly(arguments)).owned())
+        Ok(arguments.scope.clone().spawn_permanent(TaskName::SnapshotSchedules, run_regularly(arguments)))
     }
 }
 
-async fn run_regularly(arguments: ScheduleArguments) {
+async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
     loop {
         sleep(PAUSE).await;
         if arguments.raft.is_leader()

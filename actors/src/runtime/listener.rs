@@ -17,6 +17,7 @@
 use crate::runtime::meter::{Meter, RequestMeasurement};
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{
     DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeAwaited, ServeForwarded, ServeSigned,
 };
@@ -24,7 +25,6 @@ use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_engine::audit;
 use dfs_supervision::seat::Seat;
-use dfs_supervision::supervisor::fail_when;
 use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;
 use dfs_transport::identity::PeerIdentity;
@@ -80,7 +80,7 @@ impl AdmittedRequest {
             let _held = (permits, measurement);
             work.await;
         };
-        scope.spawn(work.instrument(span));
+        scope.spawn_request(work.instrument(span));
     }
 }
 
@@ -270,7 +270,7 @@ impl Dispatch for Router {
                     audit::record_refusal(&caller_of(&inbound), None, NAMESPACE.name(inbound.method), &refusal);
                 }
                 tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
-                self.scope.spawn(inbound.exchange.refuse(refusal));
+                self.scope.spawn_request(inbound.exchange.refuse(refusal));
             }
         }
     }
@@ -316,7 +316,7 @@ impl Actor for ListenerActor {
 
     async fn pre_start(
         &self,
-        me: ActorRef<ListenerMessage>,
+        _: ActorRef<ListenerMessage>,
         arguments: ListenerArguments,
     ) -> Result<ListenerState, ActorProcessingErr> {
         let ListenerArguments { scope, endpoint, seat, mut routes, describe, meter, gate } = arguments;
@@ -325,10 +325,10 @@ impl Actor for ListenerActor {
             meter.watch_pool(route.requests.service.name(), &route.permits, route.permits_max);
         }
         let router = Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
-        let serving = endpoint.serve(Arc::new(router)).owned();
-        let accepting = fail_when(&scope, me, async {
-            let _ = serving.await;
-            "the endpoint accepts no more connections".to_owned()
+        let serving = endpoint.serve(Arc::new(router));
+        let accepting = scope.spawn_permanent(TaskName::Listener, async {
+            serving.await;
+            "the endpoint accepts no more connections"
         });
         Ok(ListenerState { scope, describe, accepting })
     }

@@ -12,14 +12,15 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
+use dfs_core::task::TaskName;
 use dfs_supervision::seat::Seat;
-use dfs_supervision::supervisor::fail_when;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -70,19 +71,15 @@ impl Actor for MetricsActor {
 
     async fn pre_start(
         &self,
-        me: ActorRef<()>,
+        _: ActorRef<()>,
         arguments: MetricsArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
         let scope = arguments.scope.clone();
-        let accepting = scope.spawn(accept(arguments)).owned();
-        Ok(fail_when(&scope, me, async {
-            let _ = accepting.await;
-            "the Prometheus endpoint accepts no more connections".to_owned()
-        }))
+        Ok(scope.spawn_permanent(TaskName::MetricsListener, accept(arguments)))
     }
 }
 
-async fn accept(arguments: MetricsArguments) {
+async fn accept(arguments: MetricsArguments) -> Infallible {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut routes = routes(arguments.render);
     if let Some(targets) = arguments.targets {
@@ -91,11 +88,13 @@ async fn accept(arguments: MetricsArguments) {
         let list = move || async move { reply(targets()).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
         routes = routes.route("/targets", get(list));
     }
-    while let Ok(permit) = permits.clone().acquire_owned().await {
+
+    loop {
+        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         match arguments.listener.accept().await {
             Ok((connection, _)) => {
                 let routes = routes.clone();
-                arguments.scope.spawn(async move {
+                arguments.scope.spawn_request(async move {
                     let _permit = permit;
                     // If Prometheus is too slow or disconnects, it will ask again later.
                     let _ = timeout(SERVE_WITHIN, serve(connection, routes)).await;
@@ -173,7 +172,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let render: RenderMetrics = Arc::new(|| Box::pin(async { String::new() }));
         let _accepting =
-            scope.clone().spawn(accept(MetricsArguments { targets: None, scope, listener, render })).owned();
+            scope.clone().spawn_request(accept(MetricsArguments { targets: None, scope, listener, render })).owned();
         let mut idle = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle.push(tokio::net::TcpStream::connect(address).await.unwrap());

@@ -5,13 +5,15 @@
 //! has missed a change of the issuer.
 
 use dfs_core::meta::{self, MetadataError};
+use dfs_core::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::authority::Issuer;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::identity::public_key;
 use dfs_transport::renewal::Renewer;
-use dfs_transport::world::OwnedTask;
+use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +29,8 @@ pub struct RenewalActor;
 /// The arguments for starting a [`RenewalActor`].
 #[derive(Clone)]
 pub struct RenewalArguments {
+    /// Runs the task of this actor.
+    pub scope: Scope,
     /// The endpoint with the certificate.
     pub endpoint: Endpoint,
     /// Asks the leader, and installs certificates.
@@ -45,12 +49,12 @@ impl Actor for RenewalActor {
         _: ActorRef<RenewalMessage>,
         arguments: RenewalArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.endpoint.world().scope.clone().spawn(arguments.keep_valid()).owned())
+        Ok(arguments.scope.clone().spawn_permanent(TaskName::CertificateRenewal, arguments.keep_valid()))
     }
 }
 
 impl RenewalArguments {
-    async fn keep_valid(self) {
+    async fn keep_valid(self) -> Infallible {
         let Some(raft) = &self.raft else { return self.renewer.keep_valid().await };
         loop {
             self.endpoint.set_members(&raft.state().members);

@@ -11,6 +11,7 @@
 use dfs_core::id::History;
 use dfs_core::limit::{BACKUPS_KEPT, LEADER_ATTEMPT_MS};
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::ReadBackup;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::disk::Disk;
@@ -301,7 +302,7 @@ impl Actor for BackupActor {
                         }
                         let _ = me.send_message(BackupMessage::Ended);
                     };
-                    state.task = Some(state.arguments.scope.spawn(work).owned());
+                    state.task = Some(state.arguments.scope.spawn_transient(TaskName::BackupFetch, work).owned());
                 } else if let Some(taken) = taken.filter(|_| state.task.is_none())
                     && state.checked.elapsed() >= CHECK_INTERVAL
                 {
@@ -310,7 +311,10 @@ impl Actor for BackupActor {
                         arguments.check(taken).await;
                         let _ = me.send_message(BackupMessage::Checked);
                     };
-                    (state.checked, state.task) = (Instant::now(), Some(state.arguments.scope.spawn(work).owned()));
+                    (state.checked, state.task) = (
+                        Instant::now(),
+                        Some(state.arguments.scope.spawn_transient(TaskName::BackupCheck, work).owned()),
+                    );
                 }
             }
             BackupMessage::Checked => state.task = None,

@@ -17,10 +17,10 @@ use dfs_core::limit::{
     STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
 };
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, WriteReplica};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
-use dfs_engine::chunk_store::ChunkStore;
 use dfs_supervision::seat::Seat;
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::share::ClientShares;
@@ -29,12 +29,13 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// Why the actor fails, and cannot start again while this process runs.
+const DISK_FAILED: &str = "the disk failed; the store takes no more work";
+
 /// A message to the [`ChunkStoreActor`].
 pub enum ChunkStoreMessage {
     /// Serve this request to read or write chunks.
     Serve(AdmittedRequest),
-    /// The chunk store has failed and cannot recover while this process runs.
-    Failed,
 }
 
 /// Returns the routes by which the `ListenerActor` passes requests for chunks to the [`ChunkStoreActor`]. `seat` refers
@@ -82,10 +83,6 @@ pub struct ChunkStoreState {
     watch: OwnedTask<()>,
 }
 
-fn check_disk(store: &ChunkStore) -> Result<(), ActorProcessingErr> {
-    if store.is_failed() { Err("the disk failed; the store takes no more work".into()) } else { Ok(()) }
-}
-
 impl ChunkStoreState {
     /// Starts a task that serves the request once it gets a permit.
     fn serve(&self, admitted: AdmittedRequest) {
@@ -125,14 +122,17 @@ impl Actor for ChunkStoreActor {
 
     async fn pre_start(
         &self,
-        me: ActorRef<ChunkStoreMessage>,
+        _: ActorRef<ChunkStoreMessage>,
         node: StorageNode,
     ) -> Result<ChunkStoreState, ActorProcessingErr> {
-        check_disk(&node.store)?;
+        if node.store.is_failed() {
+            return Err(DISK_FAILED.into());
+        }
+
         let store = node.store.clone();
-        let watch = node.scope.spawn(async move {
+        let watch = node.scope.spawn_permanent(TaskName::StoreHealth, async move {
             store.failed().await;
-            let _ = me.send_message(ChunkStoreMessage::Failed);
+            DISK_FAILED
         });
         let pool = |name, limit, each| {
             let permits = Arc::new(Semaphore::new(limit));
@@ -145,7 +145,7 @@ impl Actor for ChunkStoreActor {
             checks: pool("copy_checks", COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX),
             primary_writes: pool("primary_writes", PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX),
             replica_writes: pool("replica_writes", REPLICA_WRITES_MAX, REPLICA_WRITES_MAX),
-            watch: watch.owned(),
+            watch,
         })
     }
 
@@ -155,10 +155,8 @@ impl Actor for ChunkStoreActor {
         message: ChunkStoreMessage,
         state: &mut ChunkStoreState,
     ) -> Result<(), ActorProcessingErr> {
-        match message {
-            ChunkStoreMessage::Serve(admitted) => state.serve(admitted),
-            ChunkStoreMessage::Failed => check_disk(&state.node.store)?,
-        }
+        let ChunkStoreMessage::Serve(admitted) = message;
+        state.serve(admitted);
         Ok(())
     }
 }

@@ -29,6 +29,7 @@ use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
 use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
 use dfs_core::wire::metadata::StorageLoad;
@@ -67,9 +68,6 @@ const MISSED_HEARTBEATS: u32 = 3;
 pub enum HeartbeatMessage {
     /// Report to the leader that this node is about to stop, then reply.
     Leave(RpcReplyPort<()>),
-    /// The task that sends heartbeats has ended for this reason. The actor then fails, so that its supervisor restarts
-    /// it.
-    Failed(String),
 }
 
 /// A handle to the [`HeartbeatActor`], which stays valid when the actor restarts.
@@ -432,7 +430,7 @@ impl Actor for HeartbeatActor {
 
     async fn pre_start(
         &self,
-        me: ActorRef<HeartbeatMessage>,
+        _: ActorRef<HeartbeatMessage>,
         arguments: HeartbeatArguments,
     ) -> Result<HeartbeatState, ActorProcessingErr> {
         // If the cluster has refused this process for good, it must not register again: that would shut out the newer
@@ -443,16 +441,15 @@ impl Actor for HeartbeatActor {
         let (leaving, requests) = mpsc::unbounded_channel();
         let running = arguments.clone();
         let heartbeats = async move {
-            let reason = match running.run(requests).await {
+            match running.run(requests).await {
                 HeartbeatError::Call(CallError::Refused(refusal)) => {
                     running.refused.get_or_init(|| format!("the cluster refuses this node: {refusal}")).clone()
                 }
                 error => error.to_string(),
-            };
-            let _ = me.send_message(HeartbeatMessage::Failed(reason));
+            }
         };
         // Log lines of the task contain the actor's name.
-        let task = arguments.node.scope.spawn(heartbeats.in_current_span()).owned();
+        let task = arguments.node.scope.spawn_permanent(TaskName::Heartbeats, heartbeats.in_current_span());
         Ok(HeartbeatState { arguments, leaving, task })
     }
 
@@ -466,7 +463,6 @@ impl Actor for HeartbeatActor {
             // If the node has not registered, the leader does not know it, and there is nothing to report.
             HeartbeatMessage::Leave(port) if !state.arguments.ready.load(Ordering::Relaxed) => drop(port.send(())),
             HeartbeatMessage::Leave(port) => drop(state.leaving.send(port)),
-            HeartbeatMessage::Failed(reason) => return Err(reason.into()),
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::{ORDER_WITHIN_MS, PENDING_COPY_WITHIN_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::task::TaskName;
 use dfs_core::token::CopyProof;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
@@ -156,7 +157,7 @@ impl ReplicatorState {
                 let outcome = make(&node, &copy).await;
                 let _ = me.send_message(ReplicatorMessage::Ended(copy, now.elapsed(), outcome));
             };
-            self.running.insert(key, self.node.scope.spawn(work).owned());
+            self.running.insert(key, self.node.scope.spawn_transient(TaskName::Replication, work).owned());
         }
         self.timer = self.queue.next_due(now).map(|due| {
             let me = me.clone();
@@ -164,7 +165,7 @@ impl ReplicatorState {
                 sleep_until(due).await;
                 let _ = me.send_message(ReplicatorMessage::Due);
             };
-            self.node.scope.spawn(timer).owned()
+            self.node.scope.spawn_transient(TaskName::ReplicationTimer, timer).owned()
         });
     }
 

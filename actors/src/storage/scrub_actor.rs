@@ -15,14 +15,16 @@ use crate::storage::transfer::read_back::read_from_disk;
 use dfs_core::id::BlobNumber;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::task::TaskName;
 use dfs_core::wire::membership::InventoryRecord;
-use dfs_engine::chunk_store::{RecordKey, StoredChunk};
+use dfs_engine::chunk_store::{RecordKey, StoreError, StoredChunk};
 use dfs_supervision::seat::Seat;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -158,43 +160,51 @@ pub struct ScrubState {
 
 impl ScrubArguments {
     /// Reads all chunks again and again, so slowly that it takes as long as the setting says.
-    async fn scrub(self) {
-        let store = &self.node.store;
-        let Ok(mut after) = store.scrubbed().await else { return };
+    async fn scrub(self) -> Infallible {
+        // If the saved position cannot be read, start with the first chunk.
+        let mut saved_position = self.node.store.scrubbed().await.unwrap_or_default();
+
         loop {
-            let mut readable = None;
-            // New chunks have higher keys. They are read the next time, so that each pass ends.
-            let Ok(end) = store.last().await else { return };
-            while let Ok(chunks) = store.list(after, SCRUB_PAGE).await {
-                let total = store.load().chunk_bytes.max(1);
-                let known = chunks.iter().take_while(|chunk| Some(chunk.key) <= end);
-                for chunk in known.clone() {
-                    let began = Instant::now();
-                    if self.verify(chunk, readable).await {
-                        readable = Some(chunk.key);
-                    }
-                    after = Some(chunk.key);
-                    // The setting can change meanwhile.
-                    while began.elapsed() < self.handle.share(chunk.bytes, total) {
-                        let rest = self.handle.share(chunk.bytes, total).saturating_sub(began.elapsed());
-                        sleep(SCRUB_RESTART_PAUSE.min(rest)).await;
-                    }
-                    if began.elapsed() > SAVED_PAUSE {
-                        let _ = store.save_scrubbed(after).await;
-                    }
-                }
-                // If this fails, for example because the disk is full, an earlier position is saved.
-                let _ = store.save_scrubbed(after).await;
-                if known.count() < SCRUB_PAGE {
-                    break;
-                }
+            if let Err(error) = self.scrub_pass(saved_position.take()).await {
+                tracing::warn!(%error, "cannot list the chunks for scrubbing; starting again");
             }
-            if store.is_failed() {
-                return;
-            }
-            after = None;
-            let _ = store.save_scrubbed(after).await;
+
+            let _ = self.node.store.save_scrubbed(None).await;
             sleep(self.node.entropy.jitter(SCRUB_RESTART_PAUSE)).await;
+        }
+    }
+
+    /// Reads all chunks whose keys follow `after`.
+    async fn scrub_pass(&self, mut after: Option<RecordKey>) -> Result<(), StoreError> {
+        let store = &self.node.store;
+        let mut readable = None;
+        // New chunks have higher keys. They are read the next time, so that each pass ends.
+        let end = store.last().await?;
+
+        loop {
+            let chunks = store.list(after, SCRUB_PAGE).await?;
+            let total = store.load().chunk_bytes.max(1);
+            let known = chunks.iter().take_while(|chunk| Some(chunk.key) <= end);
+            for chunk in known.clone() {
+                let began = Instant::now();
+                if self.verify(chunk, readable).await {
+                    readable = Some(chunk.key);
+                }
+                after = Some(chunk.key);
+                // The setting can change meanwhile.
+                while began.elapsed() < self.handle.share(chunk.bytes, total) {
+                    let rest = self.handle.share(chunk.bytes, total).saturating_sub(began.elapsed());
+                    sleep(SCRUB_RESTART_PAUSE.min(rest)).await;
+                }
+                if began.elapsed() > SAVED_PAUSE {
+                    let _ = store.save_scrubbed(after).await;
+                }
+            }
+            // If this fails, for example because the disk is full, an earlier position is saved.
+            let _ = store.save_scrubbed(after).await;
+            if known.count() < SCRUB_PAGE {
+                return Ok(());
+            }
         }
     }
 
@@ -222,9 +232,11 @@ impl Actor for ScrubActor {
         arguments: ScrubArguments,
     ) -> Result<ScrubState, ActorProcessingErr> {
         let scope = arguments.node.scope.clone();
-        let inventories = scope.spawn(arguments.clone().take_inventories()).owned();
-        let recent_writes = scope.spawn(arguments.clone().check_recent_writes()).owned();
-        Ok(ScrubState { tasks: [inventories, recent_writes, scope.spawn(arguments.scrub()).owned()] })
+        let inventories = scope.spawn_permanent(TaskName::Inventory, arguments.clone().take_inventories());
+        let recent_writes = scope.spawn_permanent(TaskName::RecentWrites, arguments.clone().check_recent_writes());
+        Ok(ScrubState {
+            tasks: [inventories, recent_writes, scope.spawn_permanent(TaskName::Scrub, arguments.scrub())],
+        })
     }
 
     async fn handle(

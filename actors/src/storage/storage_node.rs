@@ -71,6 +71,12 @@ impl LastClusterTime {
 }
 
 impl StorageNode {
+    /// Returns the same node for an actor whose tasks belong to `scope`.
+    #[must_use]
+    pub fn with_scope(&self, scope: Scope) -> StorageNode {
+        StorageNode { scope, ..self.clone() }
+    }
+
     /// Checks that the token of a request permits it. Without a reply of the metadata leader, tokens do not expire.
     ///
     /// # Errors

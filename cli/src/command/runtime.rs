@@ -34,7 +34,7 @@ fn block_on_boxed<T>(threads: usize, work: Work<'_, T>) -> Result<T, Failure> {
     outcome
 }
 
-/// Runs a command without signal handling. The command may handle signals itself.
+/// Runs a command without signal handling. The command may handle signals itself. It fails if a background task does.
 pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
     run_boxed(Box::new(|world| Box::pin(command(world))))
 }
@@ -43,7 +43,14 @@ fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
     block_on(async {
         let world = World::production("dfs-cli");
         let scope = world.scope.clone();
-        let outcome = scope.enter(command(world)).await;
+
+        // The command comes first, so that it can report the failure of a task itself.
+        let outcome = tokio::select! {
+            biased;
+            outcome = scope.enter(command(world)) => outcome,
+            failure = scope.failed() => Err(Failure::new(FailureKind::Other, failure)),
+        };
+
         scope.kill();
         outcome
     })

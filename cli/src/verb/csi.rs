@@ -107,7 +107,8 @@ impl CsiArgs {
 
 fn run_part(part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>) -> Result<(), Failure> {
     runtime::avoid_huge_pages();
-    let log = tracing_subscriber::fmt().with_env_filter("dfs_csi=info,dfs_transport::renewal=info");
+    let filter = "dfs_csi=info,dfs_supervision=info,dfs_transport::renewal=info,dfs_transport::world=warn";
+    let log = tracing_subscriber::fmt().with_env_filter(filter);
     let _ = log.with_ansi(false).with_writer(std::io::stderr).try_init();
     runtime::run(async |world| part(&world, &mut Interrupt::listen()?).await)
 }

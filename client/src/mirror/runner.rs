@@ -39,11 +39,11 @@ const CONFLICTS_MAX: u32 = 5;
 const TAKE_OVER_TRIES: u32 = 3;
 
 /// The process that runs one target.
-pub struct MirrorRunner<'r> {
+pub struct MirrorRunner<'r, C> {
     target: &'r Client,
     root: InodeId,
     /// Creates a client of the source. Its key can change while the process runs.
-    connect: &'r dyn Fn(ClientSettings) -> Result<Client, ClientError>,
+    connect: &'r C,
     /// What a round may keep in memory.
     pub limits: RoundLimits,
     /// The time between two verifications.
@@ -61,18 +61,24 @@ struct Retry {
     verification_failure: Option<MirrorFailure>,
 }
 
-impl<'r> MirrorRunner<'r> {
+impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, C> {
     /// Creates a runner for the directory `root` in the cluster of `target`. `host` is the name of this machine.
-    pub fn new(
-        target: &'r Client,
-        root: InodeId,
-        host: &str,
-        connect: &'r dyn Fn(ClientSettings) -> Result<Client, ClientError>,
-    ) -> MirrorRunner<'r> {
+    pub fn new(target: &'r Client, root: InodeId, host: &str, connect: &'r C) -> Self {
         let runner = target.context.world.entropy.number();
         let activity = MirrorActivity { runner, host: host.to_owned(), work: None, failure: None };
         let (limits, verification_interval) = (RoundLimits::default(), VERIFICATION_INTERVAL);
         MirrorRunner { target, root, connect, limits, verification_interval, activity, source: None }
+    }
+
+    /// Reports under this id. A runner that replaces a failed one with the same id need not wait for the leader to
+    /// notice the silence.
+    pub fn set_id(&mut self, id: u64) {
+        self.activity.runner = id;
+    }
+
+    /// Reports `failure` as that of the last try, until the mirror works again.
+    pub fn set_failure(&mut self, failure: MirrorFailure) {
+        self.activity.failure = Some(failure);
     }
 
     /// Follows the source, whenever no other process does. Returns only when the key for the target is revoked. The future can be dropped
@@ -127,7 +133,7 @@ impl<'r> MirrorRunner<'r> {
             }
             outcome
         };
-        if let Err(error) = self.perform(status, (RunnerClaim::IfFree, false), &|_| (), round).await {
+        if let Err(error) = self.perform(status, (RunnerClaim::IfFree, false), |_| (), round).await {
             retry.failures += 1;
             let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
             retry.round_due = Instant::now() + pause;
@@ -142,7 +148,7 @@ impl<'r> MirrorRunner<'r> {
             let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.verify(source, ComparedBytes::Sample, progress).await
             };
-            let outcome = self.perform(status, (RunnerClaim::IfFree, true), &|_| (), verify).await;
+            let outcome = self.perform(status, (RunnerClaim::IfFree, true), |_| (), verify).await;
             for (name, difference) in outcome.iter().flat_map(|found| &found.named) {
                 tracing::error!(%name, %difference, "the mirror differs from its source");
             }
@@ -187,7 +193,7 @@ impl<'r> MirrorRunner<'r> {
         &mut self,
         status: &MirrorStatus,
         (claim, is_verification): (RunnerClaim, bool),
-        show: &dyn Fn(MirrorWork),
+        show: impl Fn(MirrorWork),
         work: impl AsyncFnOnce(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, MirrorError> {
         let (target, progress) = (status.target().ok_or(MirrorRefusal::NotTarget)?, RoundProgress::default());

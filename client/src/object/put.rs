@@ -88,7 +88,7 @@ impl<'a, S: Source> BodyUpload<'a, S> {
     fn new(client: &'a Arc<ClientContext>, body: S, request: StageRequest<'a>) -> BodyUpload<'a, S> {
         let ((abandoned, receiver), aborting) = (oneshot::channel(), Arc::clone(client));
         // `drop` cannot start this task, because it also runs while the runtime shuts down.
-        client.world.scope.spawn(async move {
+        client.world.scope.spawn_request(async move {
             if let Ok(upload) = receiver.await {
                 aborting.abort(upload).await;
             }

@@ -109,7 +109,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A refused change does not stop the others.
-    pub async fn roll_back(&self, request: &RollbackRequest, progress: &dyn Fn()) -> Result<Rollback, ClientError> {
+    pub async fn roll_back(&self, request: &RollbackRequest, progress: &impl Fn()) -> Result<Rollback, ClientError> {
         let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
         let live = request.to.as_ref().map_or_else(|| join(self.prefix(), part), |to| to.as_bytes().to_vec());
         let tree = self.tree.in_operation(self.tree.operation());
@@ -256,7 +256,7 @@ impl Run {
     }
 
     /// Restores these names. If a name maps to true, everything below it is restored too.
-    async fn restore(&mut self, mut names: BTreeMap<Vec<u8>, bool>, progress: &dyn Fn()) -> Result<(), ClientError> {
+    async fn restore(&mut self, mut names: BTreeMap<Vec<u8>, bool>, progress: &impl Fn()) -> Result<(), ClientError> {
         // Retry the names that exceeded a quota while their number falls: a file may fit only after later names were removed.
         let mut waiting = usize::MAX;
         loop {
@@ -283,7 +283,7 @@ impl Run {
     async fn restore_in_order(
         &mut self,
         mut names: BTreeMap<Vec<u8>, bool>,
-        progress: &dyn Fn(),
+        progress: &impl Fn(),
     ) -> Result<(), ClientError> {
         while !names.is_empty() {
             let batch = Vec::from_iter(std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX));

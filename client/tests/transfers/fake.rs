@@ -6,6 +6,7 @@ use crate::storage::{Fault, Storage};
 use bytes::Bytes;
 use dfs_client::{Client, ClientSettings};
 use dfs_core::id::{NodeId, Role};
+use dfs_core::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::Authority;
@@ -54,10 +55,10 @@ impl Cluster {
         let storage: Vec<Arc<Storage>> = nodes.iter().map(|node| Arc::new(Storage::new(node.node))).collect();
         let metadata = Arc::new(Metadata::new(members, nodes));
         for (endpoint, id) in voters.iter().zip(1..) {
-            endpoint.serve(metadata.member(&world, NodeId(id)));
+            world.scope.spawn_transient(TaskName::Listener, endpoint.serve(metadata.member(&world, NodeId(id))));
         }
         for (endpoint, node) in keepers.iter().zip(&storage) {
-            endpoint.serve(node.dispatch(&world, &storage));
+            world.scope.spawn_transient(TaskName::Listener, endpoint.serve(node.dispatch(&world, &storage)));
         }
         let endpoints = voters.into_iter().chain(keepers).collect();
         Cluster { world, metadata, storage, authority, endpoints }

@@ -394,7 +394,7 @@ impl Dispatch for Member {
     fn dispatch(&self, inbound: InboundRequest) {
         let metadata = Arc::clone(&self.metadata);
         let node = self.node;
-        self.world.scope.spawn(async move {
+        self.world.scope.spawn_request(async move {
             let (metadata, leading) = (&*metadata, Some(node));
             /// Serves a request that must take effect once, with a method of the namespace.
             macro_rules! change {

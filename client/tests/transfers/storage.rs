@@ -156,7 +156,7 @@ struct Keeper {
 impl Dispatch for Keeper {
     fn dispatch(&self, inbound: InboundRequest) {
         let (storage, all) = (Arc::clone(&self.storage), self.all.clone());
-        self.world.scope.spawn(async move {
+        self.world.scope.spawn_request(async move {
             if storage.fault() == Fault::Hangs {
                 let _held = inbound;
                 return std::future::pending().await;

@@ -12,6 +12,8 @@ use super::scan::{Found, Scan};
 use super::writer::ChunkWriter;
 use super::{StoreError, scope_blocking};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -29,12 +31,12 @@ const TAIL_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub type StuckSegments = BTreeMap<u32, u64>;
 
 /// Background task of a chunk store: moves the records out of segments that are mostly unused.
-pub async fn compact(lanes: Weak<WriteLanes>) {
+pub async fn compact(lanes: Weak<WriteLanes>) -> Infallible {
     let mut stuck = StuckSegments::new();
     let mut has_probed = false;
     loop {
         sleep(INTERVAL).await;
-        let Some(lanes) = lanes.upgrade() else { return };
+        let Some(lanes) = lanes.upgrade() else { return pending().await };
         let stored = &lanes.stored;
         if !has_probed {
             let probing = stored.clone();

@@ -320,7 +320,7 @@ async fn writers_do_not_mix(store: &ChunkStore) {
         .map(|number| {
             let store = store.clone();
             let size = 1 + (number as u32 - 40) * 30_011;
-            scope.spawn(async move { put(&store, chunk(number), Epoch(1), &content(number, size)).await })
+            scope.spawn_request(async move { put(&store, chunk(number), Epoch(1), &content(number, size)).await })
         })
         .collect();
     for task in tasks {

@@ -15,6 +15,7 @@ use crate::batcher::{BatchWaits, Batcher};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
 use crate::disk::is_unreadable;
 use dfs_core::checksum::Digest;
+use dfs_core::task::TaskName;
 use dfs_transport::gauge::Gauge;
 use dfs_transport::world::Lane;
 use std::collections::BTreeMap;
@@ -66,9 +67,9 @@ impl Sealed {
 impl WriteLanes {
     pub fn new(stored: Arc<StoredRecords>, first_sequence: u64) -> WriteLanes {
         WriteLanes {
-            writes: stored.scope.lane("chunk-writes"),
+            writes: stored.scope.lane(TaskName::ChunkWrites),
             write_permits: Arc::new(Semaphore::new(WRITE_JOBS_MAX)),
-            flushes: stored.scope.lane("chunk-flushes"),
+            flushes: stored.scope.lane(TaskName::ChunkFlushes),
             sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
             next_sequence: AtomicU64::new(first_sequence),
             beginnings: Gauge::default(),

@@ -8,6 +8,8 @@
 use super::flush::WriteLanes;
 use dfs_core::limit::DISK_HANGS_AFTER_MS;
 use dfs_transport::gauge::Gauge;
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -32,7 +34,7 @@ impl WatchedJobs {
 }
 
 /// Background task of a chunk store: keeps [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
-pub async fn watch(lanes: Weak<WriteLanes>) {
+pub async fn watch(lanes: Weak<WriteLanes>) -> Infallible {
     let Some(jobs) = lanes.upgrade().map(|lanes| {
         [
             lanes.writes.unfinished(),
@@ -41,12 +43,12 @@ pub async fn watch(lanes: Weak<WriteLanes>) {
             lanes.stored.allocator.space_checks.clone(),
         ]
     }) else {
-        return;
+        return pending().await;
     };
     let mut jobs = jobs.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        let Some(lanes) = lanes.upgrade() else { return };
+        let Some(lanes) = lanes.upgrade() else { return pending().await };
         let hangs = jobs.iter_mut().map(WatchedJobs::check).filter(|hangs| *hangs).count() > 0;
         if hangs == lanes.stored.health.is_hanging() {
             continue;

@@ -39,6 +39,7 @@ use dfs_transport::world::WallClock;
 use futures_util::future::{BoxFuture, FutureExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -326,9 +327,11 @@ impl RaftHandle {
 
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
     /// it receives nothing from a leader. Watches this node's log, disk and snapshot. A member of a cluster with other
-    /// nodes takes no part in Raft without this call. Never returns.
-    pub async fn watch_members(self) {
-        self.members.watch_members().await;
+    /// nodes takes no part in Raft without this call.
+    ///
+    /// The future may be replacing the log or the state at any time, so it cannot be dropped and started again.
+    pub async fn watch_members(self) -> Infallible {
+        self.members.watch_members().await
     }
 
     /// Serves one request of [`Service::Raft`](dfs_core::wire::Service::Raft) from another metadata node. Call this in

@@ -20,6 +20,7 @@ use crate::disk::Disk;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::meta::MetadataError;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_transport::lock::Mutex;
@@ -103,7 +104,12 @@ impl LocalMember {
             participation,
             Duration::from_millis(LEASE_MS),
         );
-        let tasks = [self.network.scope.spawn(watching).owned(), self.network.scope.spawn(electing).owned()];
+
+        // Both tasks return only when Raft stops, which `RaftHandle::failed` reports.
+        let tasks = [
+            self.network.scope.spawn_transient(TaskName::RaftState, watching).owned(),
+            self.network.scope.spawn_transient(TaskName::RaftElections, electing).owned(),
+        ];
         *self.tasks.lock() = Some(tasks);
     }
 

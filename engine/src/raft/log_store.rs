@@ -29,6 +29,7 @@ use super::participation::LogExtent;
 use super::types::{LogEntry, LogId, MemberId, TypeConfig, Vote};
 use crate::disk::Disk;
 use dfs_core::id::NodeId;
+use dfs_core::task::TaskName;
 use dfs_transport::lock::{Mutex, MutexGuard};
 use dfs_transport::world::{Killed, Lane, Scope};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -130,7 +131,7 @@ impl LogStore {
         applied: Option<LogId>,
         open: impl FnOnce() -> Result<Segments, LogOpenError> + Send + 'static,
     ) -> Result<LogStore, LogOpenError> {
-        let lane = scope.lane("raft-log");
+        let lane = scope.lane(TaskName::RaftLog);
         let segments = lane.run(open).await??;
         let (head, member) = (segments.head, MemberId { node: segments.head.node, log: segments.log });
         let state = QueuedState {

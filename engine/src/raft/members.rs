@@ -30,6 +30,7 @@ use dfs_core::wire::metadata::MemberFault;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,10 +95,17 @@ impl MemberKeeper {
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
     /// it receives nothing from a leader. Watches this node's log, state, disk and snapshot. A member of a cluster with other
     /// nodes takes no part in Raft without this call. Never returns.
-    pub(super) async fn watch_members(&self) {
+    pub(super) async fn watch_members(&self) -> Infallible {
         let rebuilder = StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
         let machine = &self.local.network.machine;
-        tokio::join!(biased; self.update_members(), self.watch_own_member(), machine.watch_snapshot(), Box::pin(rebuilder.run()));
+
+        tokio::select! {
+            biased;
+            never = self.update_members() => never,
+            never = self.watch_own_member() => never,
+            never = machine.watch_snapshot() => never,
+            never = Box::pin(rebuilder.run()) => never,
+        }
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
@@ -151,13 +159,15 @@ impl MemberKeeper {
         Ok(())
     }
 
-    async fn update_members(&self) {
+    async fn update_members(&self) -> Infallible {
         self.introductions.finish_start().await;
         if !self.local.is_initialised() || self.has_moved() {
             // If this node has lost its log, the leader must not count on its vote any longer.
             self.introductions.introduce_to_all().await;
         }
-        for round in 0_u64.. {
+
+        let mut round = 0_u64;
+        loop {
             // Under load, a member always lacks the newest entries. It has caught up if it has those of the last check.
             let (_, last) = self.local.members();
             sleep(CHECK_INTERVAL).await;
@@ -178,6 +188,7 @@ impl MemberKeeper {
             if !self.local.is_leader() && self.local.elections.silence() > SILENCE_MAX {
                 self.introductions.introduce_to_all().await;
             }
+            round += 1;
         }
     }
 
@@ -203,7 +214,7 @@ impl MemberKeeper {
     }
 
     /// Replaces an outdated log, and watches the disk. Never returns.
-    async fn watch_own_member(&self) {
+    async fn watch_own_member(&self) -> Infallible {
         let mut changes = self.local.participation.subscribe();
         let mut was_overdue = false;
         loop {

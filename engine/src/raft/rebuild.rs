@@ -16,6 +16,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::join_all;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -54,7 +55,7 @@ pub(super) struct StateRebuilder {
 
 impl StateRebuilder {
     /// Never returns.
-    pub(super) async fn run(&self) {
+    pub(super) async fn run(&self) -> Infallible {
         let machine = &self.local.network.machine;
         loop {
             if machine.has_diverged() || self.is_outlier().await {

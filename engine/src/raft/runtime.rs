@@ -2,6 +2,7 @@
 //!
 //! openraft is created inside [`Scope::enter`], and every task that it spawns inherits the scope.
 
+use dfs_core::task::TaskName;
 use dfs_transport::world::{Killed, Scope, Task};
 use openraft::AsyncRuntime;
 use openraft::impls::TokioRuntime;
@@ -35,7 +36,7 @@ impl AsyncRuntime for ScopedRuntime {
         T::Output: openraft::OptionalSend + 'static,
     {
         let scope = Scope::current().expect("Raft runs in tasks that a scope spawned or entered");
-        scope.spawn(future)
+        scope.spawn_transient(TaskName::RaftLibrary, future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

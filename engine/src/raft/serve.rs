@@ -396,7 +396,7 @@ impl Drop for IncomingFile {
     fn drop(&mut self) {
         let (scope, machine) = (self.machine.scope().clone(), self.machine.clone());
         let path = std::mem::take(&mut self.path);
-        self.machine.scope().spawn(async move {
+        self.machine.scope().spawn_request(async move {
             // If this fails, the next start removes the file.
             let _ = scope.blocking(move || machine.disk().remove(&path)).await;
         });

@@ -17,6 +17,7 @@ use dfs_core::id::{BootId, ClusterId, Incarnation, Role, StoreId};
 use dfs_core::meta::{self, LogCommand, RegisterNode, StateReader, Tick};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::task::TaskName;
 use dfs_core::token::TokenSecret;
 use dfs_core::wire::metadata::NodeDescription;
 use dfs_core::wire::{NodeAddress, Service};
@@ -68,9 +69,9 @@ impl Dispatch for ToRaft {
     fn dispatch(&self, inbound: InboundRequest) {
         if inbound.service == Service::Node {
             let description = NodeDescription { build: self.build, ..Catalog::default().sample().value };
-            self.world.scope.spawn(async move { drop(inbound.exchange.reply(&description).await) });
+            self.world.scope.spawn_request(async move { drop(inbound.exchange.reply(&description).await) });
         } else if let Some(raft) = self.raft.get().cloned() {
-            self.world.scope.spawn(async move { raft.serve(inbound).await });
+            self.world.scope.spawn_request(async move { raft.serve(inbound).await });
         }
     }
 }
@@ -102,13 +103,16 @@ impl Cluster {
         let endpoint = self.endpoint(&world, Role::Metadata, &id.to_string(), listen);
         let address = endpoint.local_address().unwrap();
         let raft = Arc::new(OnceLock::new());
-        endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone(), build: self.build }));
+        world.scope.spawn_transient(
+            TaskName::Listener,
+            endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone(), build: self.build })),
+        );
         let (directory, stores) = &self.directories[&id];
         let others: Vec<SocketAddr> = self.nodes.values().map(|node| node.address).collect();
         let stores = Arc::new(stores.clone());
         let handle = open(&world, id, address, &endpoint, directory.path(), stores, &others).await.unwrap();
         let _ = raft.set(handle.clone());
-        world.scope.spawn(handle.clone().watch_members());
+        world.scope.spawn_request(handle.clone().watch_members());
         self.nodes.insert(id, Node { world, endpoint, address, raft: handle });
     }
 

@@ -28,7 +28,8 @@ impl Operations {
             let permit = context.reserve(selection.span.length, file.chunk_size).await?;
             let reader = context.client().objects().read(&opened.object, selection.span, &permit.download_request());
             if let Some(reader) = reader {
-                let watch = || context.world().scope.spawn(context.clone().until_revoked(input.bucket.clone())).owned();
+                let watch =
+                    || context.world().scope.spawn_request(context.clone().until_revoked(input.bucket.clone())).owned();
                 let revoked = (selection.span.length > WATCHED_BYTES_MIN).then(watch);
                 output.body = Some(body::response_body(reader, permit, revoked).await?);
             }

@@ -14,6 +14,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::DISK_PIECE_BYTES;
+use dfs_core::task::TaskName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::{Request, Service};
 use dfs_nodes::{DirectoryDisk, Disk, DiskBuffer, DiskFile};
@@ -208,7 +209,7 @@ impl PartsBench {
             Endpoint::bind(world, identity, settings).map_err(failed)
         };
         let (client, server) = (endpoint(Role::Client, "bench")?, endpoint(Role::Storage, "1")?);
-        drop(server.serve(Arc::new(Receiver(world.scope.clone()))));
+        world.scope.spawn_transient(TaskName::Listener, server.serve(Arc::new(Receiver(world.scope.clone()))));
         let address = server.local_address().map_err(failed)?;
         let to = Destination { address, role: Role::Storage, node: Some(NodeId(1)) };
         let name = format!(".dfs-bench-{:016x}", world.entropy.number());
@@ -311,7 +312,7 @@ impl Dispatch for Receiver {
     fn dispatch(&self, inbound: InboundRequest) {
         let Ok(Push { bytes }) = inbound.decode() else { return };
         let mut exchange = inbound.into_exchange();
-        drop(self.0.spawn(async move {
+        drop(self.0.spawn_request(async move {
             exchange.expect_payload(bytes);
             while exchange.receive_payload(PIECE_BYTES).await?.is_some() {}
             exchange.reply(&()).await

@@ -13,7 +13,7 @@ use dfs_transport::world::World;
 pub async fn run(world: &World, settings: &GatewaySettings, lock: Option<LockFile>) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let gateway = GatewayNode::start(world, settings).await;
-    let mut gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
     let _held = match &lock {
         Some(lock) => lock.try_acquire().await?,
         None => None,

@@ -6,6 +6,8 @@
 //! The watchdog reads no clock, because clocks jump. It counts its own rounds in which the runtime's thread was blocked, and the
 //! CPU time that this thread used. Neither grows while the process is stopped, or while the thread waits for a busy CPU.
 
+use dfs_core::task::TaskName;
+use dfs_transport::world::{Scope, TaskFailure};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,23 +22,30 @@ const ROUNDS_MAX: u32 = 30;
 const CPU_TICK_MS: u64 = 10;
 
 /// Runs `work`, and aborts the process if the calling thread stops polling it.
-pub async fn watch<T>(work: impl Future<Output = T>) -> T {
-    watch_with(ROUND, abort, work).await
+///
+/// The watchdog's thread is linked to `scope`. If it panics, this drops `work` and fails, so no node runs unwatched.
+pub async fn watch<T>(scope: &Scope, work: impl Future<Output = T>) -> Result<T, TaskFailure> {
+    watch_with(scope, ROUND, abort, work).await
 }
 
-async fn watch_with<T>(round: Duration, end: impl FnOnce(&str) + Send + 'static, work: impl Future<Output = T>) -> T {
+async fn watch_with<T>(
+    scope: &Scope,
+    round: Duration,
+    end: impl FnOnce(&str) + Send + 'static,
+    work: impl Future<Output = T>,
+) -> Result<T, TaskFailure> {
     let ticks = Arc::new(AtomicU64::new(0));
     let watched = Arc::downgrade(&ticks);
+
     let started = File::open("/proc/thread-self/stat").and_then(|stat| {
-        spawn(move || {
-            if let Some(cause) = find_standstill(&watched, round, || ThreadUse::read(&stat)) {
-                end(cause);
-            }
-        })
+        let scope = scope.clone();
+        let check = move || find_standstill(&watched, round, || ThreadUse::read(&stat)).map(end);
+        spawn(move || _ = scope.run_linked(TaskName::Watchdog, check))
     });
     if let Err(error) = started {
         tracing::warn!(%error, "cannot start the watchdog; this node will not end itself if it hangs");
     }
+
     let tick = async {
         loop {
             tokio::time::sleep(round).await;
@@ -44,7 +53,8 @@ async fn watch_with<T>(round: Duration, end: impl FnOnce(&str) + Send + 'static,
         }
     };
     tokio::select! {
-        outcome = work => outcome,
+        outcome = work => Ok(outcome),
+        failure = scope.failed() => Err(failure),
         never = tick => never,
     }
 }
@@ -117,6 +127,7 @@ fn pause(time: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_transport::world::World;
     use std::sync::mpsc::{self, Receiver};
 
     const SHORT_ROUND: Duration = Duration::from_millis(5);
@@ -124,7 +135,17 @@ mod tests {
     /// Runs `work` under a watchdog. `work` can receive the cause of a standstill.
     async fn watched<T>(work: impl AsyncFnOnce(Receiver<String>) -> T) -> T {
         let (sender, causes) = mpsc::channel();
-        watch_with(SHORT_ROUND, move |cause| drop(sender.send(cause.to_owned())), work(causes)).await
+        let scope = World::production("node").scope;
+        watch_with(&scope, SHORT_ROUND, move |cause| drop(sender.send(cause.to_owned())), work(causes)).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_panic_of_the_watchdog_ends_the_work_with_the_reason() {
+        let scope = World::production("node").scope;
+        scope.inject_panic(TaskName::Watchdog, 0);
+
+        let outcome = watch_with(&scope, SHORT_ROUND, |_| (), tokio::time::sleep(Duration::from_secs(60))).await;
+        assert!(matches!(outcome, Err(TaskFailure::Panicked { task: TaskName::Watchdog, .. })), "{outcome:?}");
     }
 
     #[tokio::test]

@@ -1,21 +1,25 @@
 //! The child processes of the service.
+//!
+//! Each process has an actor, which starts it and fails when it exits. The supervisor then restarts the actor. The
+//! handle of the process is kept outside the actor, so after a panic the next actor adopts the running process.
 
+use super::{TICK, tree};
 use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
 use crate::system::NodeProcess;
-use dfs_core::backoff::Backoff;
-use dfs_core::id::Role;
-use dfs_core::id::{InodeId, NodeName};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::id::{InodeId, NodeName, Role};
+use dfs_supervision::supervisor::DynamicChildren;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, World};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-/// The pause before a node is started again.
-const RESTART_BACKOFF: Backoff = Backoff::new(500, 30_000);
-/// A node that has run for this long is started again without a long pause.
-const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// A restarted process counts as down until it has run for this long.
+const WELL_AFTER: Duration = Duration::from_secs(10);
 /// How long a node has to stop. One that still runs after its own limit hangs.
 const NODE_STOP_WITHIN: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long a gateway has to stop. It lets its requests finish for a minute.
@@ -23,10 +27,20 @@ const GATEWAY_STOP_WITHIN: Duration = Duration::from_secs(65);
 /// How long the service waits for a killed node. One that hangs on its disk never ends.
 pub const KILL_WITHIN: Duration = Duration::from_secs(2);
 
-enum ChildState {
-    Waiting { until: Instant },
-    Running { process: Box<dyn NodeProcess>, since: Instant },
-    Stopping { process: Box<dyn NodeProcess>, since: Instant },
+enum ProcessState {
+    /// Its actor has not run yet.
+    New,
+    Down,
+    Running {
+        process: Box<dyn NodeProcess>,
+        well_from: Instant,
+    },
+    Stopping {
+        process: Box<dyn NodeProcess>,
+        since: Instant,
+    },
+    /// It never starts again.
+    Stopped,
 }
 
 /// What a child process runs.
@@ -37,97 +51,82 @@ enum Job {
     Mirror(InodeId),
 }
 
-struct Child {
+/// The process of one node or mirror, across its restarts.
+pub struct ChildProcess {
     job: Job,
-    state: ChildState,
-    /// The number of starts in a row that have ended early.
-    failures: u32,
+    directory: MachineDirectory,
+    state: Mutex<ProcessState>,
 }
 
 /// The processes of the nodes and the mirrors of a machine.
 pub struct Children {
     directory: MachineDirectory,
     entropy: Entropy,
-    children: Vec<Child>,
+    actors: DynamicChildren,
+    processes: Mutex<Vec<Arc<ChildProcess>>>,
 }
 
 impl Children {
-    pub fn new(world: &World, directory: &MachineDirectory) -> Children {
-        Children { directory: directory.clone(), entropy: world.entropy.clone(), children: Vec::new() }
+    pub fn new(world: &World, directory: &MachineDirectory, actors: DynamicChildren) -> Children {
+        Children { directory: directory.clone(), entropy: world.entropy.clone(), actors, processes: Mutex::default() }
     }
 
-    /// Makes the children match `nodes` and `mirrors`: stops those that are removed or changed, and starts those that are missing.
-    pub fn follow(&mut self, nodes: &[MachineNode], mirrors: &[InodeId]) {
-        let wanted =
-            Vec::from_iter(nodes.iter().cloned().map(Job::Node).chain(mirrors.iter().copied().map(Job::Mirror)));
-        self.children.retain_mut(|child| wanted.contains(&child.job) && !child.is_stopping() || !child.stop());
-        for job in wanted {
-            if self.children.iter().all(|child| child.job.name() != job.name()) {
-                self.children.push(Child { job, state: ChildState::Waiting { until: Instant::now() }, failures: 0 });
+    /// Makes the children match `nodes` and `mirrors`. Call this regularly, because a stop takes several steps.
+    pub fn follow(&self, nodes: &[MachineNode], mirrors: &[InodeId]) {
+        let jobs = Vec::from_iter(nodes.iter().cloned().map(Job::Node).chain(mirrors.iter().copied().map(Job::Mirror)));
+        let mut processes = self.processes.lock();
+
+        // Stop the processes whose jobs were removed or changed.
+        processes.retain(|process| {
+            let is_obsolete = !jobs.contains(&process.job) || process.is_retired();
+            let is_gone = is_obsolete && process.stop();
+            if is_gone {
+                self.actors.remove(&process.name());
+            }
+            !is_gone
+        });
+
+        // Compare names, so that a changed node starts only after its old process is gone.
+        for job in jobs {
+            if processes.iter().all(|process| process.name() != job.name()) {
+                let state = Mutex::new(ProcessState::New);
+                let process = Arc::new(ChildProcess { job, directory: self.directory.clone(), state });
+
+                self.actors.add(tree::process_actor(process.clone(), &self.entropy));
+                processes.push(process);
             }
         }
-        self.tend();
     }
 
-    /// Notices the nodes that have ended, and starts them again when their pause is over.
-    pub fn tend(&mut self) {
-        for child in &mut self.children {
-            let name = child.job.name();
-            let failure = match &mut child.state {
-                ChildState::Waiting { until } if is_due(&self.directory, &child.job, *until) => {
-                    let (system, machine) = (&self.directory.system, self.directory.root());
-                    let started = match &child.job {
-                        Job::Node(node) => system.start(machine, node),
-                        Job::Mirror(root) => system.start_mirror(machine, *root),
-                    };
-                    match started {
-                        Ok(process) => {
-                            child.state = ChildState::Running { process, since: Instant::now() };
-                            continue;
-                        }
-                        Err(cause) => format!("cannot start {name}: {cause}"),
-                    }
-                }
-                ChildState::Running { process, since } => {
-                    let Some(status) = process.exit() else { continue };
-                    child.failures *= u32::from(since.elapsed() < STABLE_AFTER);
-                    format!("{name} has ended ({status})")
-                }
-                _ => continue,
-            };
-            if child.job.node().is_some_and(|node| node.home.is_some()) {
-                tracing::info!("{failure}");
-                child.state = ChildState::Waiting { until: Instant::now() };
-                continue;
-            }
-            child.failures += 1;
-            let pause = RESTART_BACKOFF.after(child.failures, self.entropy.number());
-            tracing::warn!("{failure}; it is started again in {:.1} s", pause.as_secs_f64());
-            child.state = ChildState::Waiting { until: Instant::now() + pause };
-        }
-    }
-
-    /// Returns true if all nodes are of a local cluster, and none runs.
+    /// Returns true if all nodes are of a local cluster, and none runs or is asked to.
     pub fn are_idle(&self) -> bool {
-        let mut nodes = self.children.iter().filter_map(|child| Some((child.job.node()?, &child.state))).peekable();
-        nodes.peek().is_some()
-            && nodes.all(|(node, state)| node.home.is_some() && matches!(state, ChildState::Waiting { .. }))
+        let processes = self.processes.lock();
+        let mut nodes = processes.iter().filter(|process| process.job.node().is_some()).peekable();
+
+        nodes.peek().is_some() && nodes.all(|node| node.is_idle())
     }
 
-    /// Returns the nodes that do not run, or that keep ending.
+    /// Returns the nodes that do not run, or that keep exiting.
     pub fn down(&self) -> BTreeSet<NodeName> {
-        self.children.iter().filter(|child| !child.is_well()).filter_map(|child| Some(child.job.node()?.name)).collect()
+        let processes = self.processes.lock();
+        processes
+            .iter()
+            .filter(|process| !process.is_well())
+            .filter_map(|process| Some(process.job.node()?.name))
+            .collect()
     }
 
     pub fn are_stopped(&self) -> bool {
-        self.children.is_empty()
+        self.processes.lock().is_empty()
     }
 
-    /// Describes the nodes in one line.
+    /// Describes the processes in one line.
     pub fn status(&self) -> String {
-        let names =
-            |children: Vec<&Child>| children.iter().map(|child| child.job.name()).collect::<Vec<_>>().join(", ");
-        match self.children.iter().partition::<Vec<_>, _>(|child| child.is_well()) {
+        let names = |processes: Vec<&Arc<ChildProcess>>| {
+            Vec::from_iter(processes.iter().map(|process| process.name())).join(", ")
+        };
+
+        match self.processes.lock().iter().partition::<Vec<_>, _>(|process| process.is_well()) {
             (running, others) if others.is_empty() => format!("running: {}", names(running)),
             (running, others) => format!("not running: {}; running: {}", names(others), names(running)),
         }
@@ -147,35 +146,109 @@ impl Job {
     }
 }
 
-impl Child {
-    /// Returns true if the child runs. After a failure, it must have run for a while.
-    fn is_well(&self) -> bool {
-        matches!(self.state, ChildState::Running { since, .. } if self.failures == 0 || since.elapsed() > STABLE_AFTER / 6)
+impl ChildProcess {
+    pub fn name(&self) -> String {
+        self.job.name()
     }
 
-    fn is_stopping(&self) -> bool {
-        matches!(self.state, ChildState::Stopping { .. })
-    }
-
-    /// Takes the next step to stop the node. Returns true when its process is gone, or the service no longer waits for it.
-    fn stop(&mut self) -> bool {
-        match std::mem::replace(&mut self.state, ChildState::Waiting { until: Instant::now() }) {
-            ChildState::Waiting { .. } => return true,
-            ChildState::Running { mut process, .. } => {
-                process.terminate();
-                self.state = ChildState::Stopping { process, since: Instant::now() };
+    /// Starts the process unless it runs, and returns when it has exited or cannot start.
+    ///
+    /// For a node of a local cluster, neither is a failure: this then waits for the next request to start.
+    pub async fn run(self: Arc<Self>) -> Failure {
+        loop {
+            match self.start_if_due().and_then(|()| self.check_exit()) {
+                Ok(()) => {}
+                Err(failure) if self.is_local() => tracing::info!("{failure}"),
+                Err(failure) => return failure,
             }
-            ChildState::Stopping { mut process, since } => {
-                let limit = self.job.node().map_or(NODE_STOP_WITHIN, |node| stop_time(node.name.role));
+            sleep(TICK).await;
+        }
+    }
+
+    fn start_if_due(&self) -> Result<(), Failure> {
+        let mut state = self.state.lock();
+        let probation = match *state {
+            ProcessState::Down if !self.is_local() => WELL_AFTER,
+            ProcessState::New | ProcessState::Down => Duration::ZERO,
+            ProcessState::Running { .. } | ProcessState::Stopping { .. } | ProcessState::Stopped => return Ok(()),
+        };
+
+        *state = ProcessState::Down;
+        if self.waits_for_request() {
+            return Ok(());
+        }
+
+        // Start it on the runtime's own thread. The kernel kills a child when the thread that started it exits.
+        let machine = self.directory.root();
+        let process = match &self.job {
+            Job::Node(node) => self.directory.system.start(machine, node),
+            Job::Mirror(root) => self.directory.system.start_mirror(machine, *root),
+        };
+        let process = process
+            .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start {}: {cause}", self.name())))?;
+
+        *state = ProcessState::Running { process, well_from: Instant::now() + probation };
+        Ok(())
+    }
+
+    /// Fails if the process has exited without being asked to.
+    fn check_exit(&self) -> Result<(), Failure> {
+        let mut state = self.state.lock();
+        let ProcessState::Running { process, .. } = &mut *state else { return Ok(()) };
+        let Some(status) = process.exit() else { return Ok(()) };
+
+        *state = ProcessState::Down;
+        Err(Failure::new(FailureKind::Other, format_args!("{} has ended ({status})", self.name())))
+    }
+
+    fn is_local(&self) -> bool {
+        self.job.node().is_some_and(|node| node.home.is_some())
+    }
+
+    /// Returns true for a node of a local cluster that has no request to start.
+    fn waits_for_request(&self) -> bool {
+        let home = self.job.node().and_then(|node| self.directory.home_of(node));
+        home.is_some_and(|home| !self.directory.system.has(&home.join(crate::local::START)))
+    }
+
+    fn is_idle(&self) -> bool {
+        matches!(*self.state.lock(), ProcessState::Down) && self.waits_for_request()
+    }
+
+    /// Returns true if the process runs or is about to. After a failure, it must have run for a while.
+    fn is_well(&self) -> bool {
+        match *self.state.lock() {
+            ProcessState::New => true,
+            ProcessState::Running { well_from, .. } => well_from <= Instant::now(),
+            ProcessState::Down | ProcessState::Stopping { .. } | ProcessState::Stopped => false,
+        }
+    }
+
+    fn is_retired(&self) -> bool {
+        matches!(*self.state.lock(), ProcessState::Stopping { .. } | ProcessState::Stopped)
+    }
+
+    /// Takes the next step to stop the process. Returns true when it is gone, or the service no longer waits for it.
+    fn stop(&self) -> bool {
+        let limit = self.job.node().map_or(NODE_STOP_WITHIN, |node| stop_time(node.name.role));
+        let mut state = self.state.lock();
+
+        match std::mem::replace(&mut *state, ProcessState::Stopped) {
+            ProcessState::New | ProcessState::Down | ProcessState::Stopped => return true,
+            ProcessState::Running { mut process, .. } => {
+                process.terminate();
+                *state = ProcessState::Stopping { process, since: Instant::now() };
+            }
+            ProcessState::Stopping { mut process, since } => {
                 if process.exit().is_some() {
                     return true;
                 } else if since.elapsed() > limit + KILL_WITHIN {
-                    tracing::error!("{} cannot be killed; its disk probably hangs", self.job.name());
+                    tracing::error!("{} cannot be killed; its disk probably hangs", self.name());
                     return true;
                 } else if since.elapsed() > limit {
                     process.kill();
                 }
-                self.state = ChildState::Stopping { process, since };
+                *state = ProcessState::Stopping { process, since };
             }
         }
         false
@@ -185,11 +258,4 @@ impl Child {
 /// Returns how long a node has to stop before it is killed.
 pub fn stop_time(role: Role) -> Duration {
     if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
-}
-
-/// Returns true if a node that is down should start now. A node of a local cluster waits for a request, not for the time `until`.
-fn is_due(directory: &MachineDirectory, job: &Job, until: Instant) -> bool {
-    job.node()
-        .and_then(|node| directory.home_of(node))
-        .map_or(until <= Instant::now(), |home| directory.system.has(&home.join(crate::local::START)))
 }

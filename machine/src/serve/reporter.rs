@@ -28,8 +28,8 @@ const HANG_PAUSE: Duration = Duration::from_secs(3600);
 /// How long a shutdown waits for the leader.
 const ANNOUNCE_WITHIN: Duration = Duration::from_secs(2);
 
-pub struct Reporter<'r> {
-    directory: &'r MachineDirectory,
+pub struct Reporter {
+    directory: MachineDirectory,
     file: MachineFile,
     /// The nodes without their faults and devices.
     nodes: Vec<HostedNode>,
@@ -37,8 +37,8 @@ pub struct Reporter<'r> {
     tests: BTreeMap<NodeName, (Option<DiskFault>, Instant)>,
 }
 
-impl<'r> Reporter<'r> {
-    pub fn new(directory: &'r MachineDirectory, file: MachineFile) -> Reporter<'r> {
+impl Reporter {
+    pub fn new(directory: &MachineDirectory, file: MachineFile) -> Reporter {
         let describe = |node: &MachineNode| {
             let path = node.data.as_deref().filter(|data| node.name.role == Role::Storage && data.is_absolute());
             let path = path.and_then(|path| path.to_str()).filter(|path| DiskDescription::is_text(path));
@@ -54,7 +54,7 @@ impl<'r> Reporter<'r> {
             }
         };
         let nodes = file.nodes.iter().take(DESCRIBED_NODES_MAX).map(describe).collect();
-        Reporter { directory, file, nodes, tests: BTreeMap::new() }
+        Reporter { directory: directory.clone(), file, nodes, tests: BTreeMap::new() }
     }
 
     /// Reports regularly, and when the set of nodes that are `down` changes. Never returns.
@@ -86,7 +86,7 @@ impl<'r> Reporter<'r> {
     fn describe(&self, is_stopping: bool) -> HostDescription {
         let mut nodes = self.nodes.clone();
         for (name, disk) in nodes.iter_mut().filter_map(|node| Some((node.name, node.disk.as_mut()?))) {
-            disk.device = shortened(&device::recorded(self.directory, name));
+            disk.device = shortened(&device::recorded(&self.directory, name));
             disk.fault = self.tests.get(&name).and_then(|(fault, _)| fault.clone());
         }
         HostDescription { nodes, is_stopping }

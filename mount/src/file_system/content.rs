@@ -6,9 +6,13 @@ use crate::interface::{HandleNumber, WriteOrigin};
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
+use dfs_core::task::TaskName;
 use rustix::io::Errno;
+use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
 impl FileSystem {
     /// Returns the bytes of a range. There are fewer only at the end of the file.
@@ -101,6 +105,18 @@ impl FileSystem {
 
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
+        // No program waits for this request, so supervise it as background work. Spawning would slow down each `close`.
+        let scope = &self.volume.world.scope;
+        let mut release = pin!(self.unlock_and_release(handle));
+
+        poll_fn(|context| {
+            let step = scope.run_linked(TaskName::FileRelease, || release.as_mut().poll(context));
+            step.unwrap_or(Poll::Ready(Err(Errno::IO)))
+        })
+        .await
+    }
+
+    async fn unlock_and_release(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.volume.files.get(handle)?;
         self.unlock_handle(&file, handle).await;
         let released = self.volume.release(handle).await;

@@ -4,7 +4,7 @@ use super::reply::XattrValue;
 use super::tasks::KernelRequests;
 use super::{lock, process};
 use crate::limit::REQUEST_BYTES_MAX;
-use crate::mount_point::{SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
+use crate::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks};
 use crate::{AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin};
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
@@ -96,14 +96,14 @@ impl Filesystem for KernelRequests {
         clears_set_id: bool,
         reply: ReplyAttr,
     ) {
-        let [accessed, modified] = [accessed, modified].map(|time| match time? {
-            TimeOrNow::SpecificTime(time) => Some(NewTime::At(time.into())),
-            TimeOrNow::Now => Some(NewTime::Now),
-        });
         // An empty request is the only sign that `fallocate` or a `chown` without ids must clear the bits.
         let is_empty = mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
-        let change = AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(open) };
         self.change(request, clears_set_id || is_empty, reply, async move |files| {
+            let [accessed, modified] = [accessed, modified].map(|time| match time? {
+                TimeOrNow::SpecificTime(time) => Some(NewTime::At(time.into())),
+                TimeOrNow::Now => Some(NewTime::Now),
+            });
+            let change = AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(open) };
             files.set_attributes(inode(number), change).await
         });
     }
@@ -267,9 +267,12 @@ impl Filesystem for KernelRequests {
             true => (0, WriteOrigin::Mapping),
             false => (request.pid(), WriteOrigin::Call(flags.0)),
         };
-        let (length, bytes) = (bytes.len() as u32, self.files.receive(bytes));
+        let length = bytes.len() as u32;
+        let Ok(bytes) = self.scope.run_request(|| self.files.receive(bytes)) else { return };
+        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
+
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let caller = Caller { process: self.processes.process_of(request.pid()), thread, clears_set_id, umask: 0 };
+        let caller = Caller { process, thread, clears_set_id, umask: 0 };
         self.serve_thread(thread, reply, async move |files| {
             files.called_by(caller).write(open(handle), offset, bytes, origin).await.map(|()| length)
         });
@@ -377,8 +380,9 @@ impl Filesystem for KernelRequests {
         let change = attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
         let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
         let is_unprivileged = name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
-        let groups =
-            is_unprivileged.then(|| Vec::from_iter(process::groups(request.pid()).into_iter().chain(request.gid())));
+        let read_groups = || Vec::from_iter(process::groups(request.pid()).into_iter().chain(request.gid()));
+        let Ok(groups) = self.scope.run_request(|| is_unprivileged.then(read_groups)) else { return };
+
         self.change(request, false, reply, async move |files| {
             // As with chmod(2), only a member of the group keeps the set-group-ID bit. The kernel leaves that to the file system.
             if let Some(groups) = groups {
@@ -402,9 +406,17 @@ impl Filesystem for KernelRequests {
     }
 
     fn getxattr(&self, request: &Request, number: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
-        if name == STATUS_ATTRIBUTE && request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user) {
-            return self
-                .serve(request, reply, async move |files| Ok(XattrValue { bytes: files.status().encode(), room }));
+        let is_owner = request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user);
+        if name == STATUS_ATTRIBUTE && is_owner {
+            return self.serve(request, reply, async move |files| match files.has_failed() {
+                true => Err(FAILED_STATUS),
+                false => Ok(XattrValue { bytes: files.status().encode(), room }),
+            });
+        } else if name == TASKS_ATTRIBUTE && is_owner {
+            let statistics = self.scope.task_statistics();
+            return self.serve(request, reply, async move |_| {
+                Ok(XattrValue { bytes: describe_tasks(&statistics).into_bytes(), room })
+            });
         } else if name == SOURCE_ATTRIBUTE {
             return self.serve(request, reply, async move |files| {
                 Ok(XattrValue { bytes: files.source().ok_or(Errno::NODATA)?.encode(), room })

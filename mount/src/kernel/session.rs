@@ -5,23 +5,27 @@ use crate::mount_point::{self, MountPoint, MountStatus};
 use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
 use dfs_client::{Client, World};
 use dfs_core::range::FileSpan;
-use dfs_transport::world::{OwnedTask, Scope};
+use dfs_core::task::TaskName;
+use dfs_transport::world::{Lane, OwnedTask, Scope};
 use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
 
 /// A mounted cluster.
 pub struct Mount {
     files: FileSystem,
     scope: Scope,
     unmounter: SessionUnmounter,
-    session: OwnedTask<()>,
+    unmounted: Arc<Notify>,
+    _session: OwnedTask<()>,
 }
 
 impl Mount {
     /// Mounts the cluster on a directory. First removes a mount there whose process has died. Needs a Tokio runtime with one
-    /// thread.
+    /// thread. See [`FileSystem::start`] for the scope of `world`.
     ///
     /// # Errors
     /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
@@ -59,20 +63,23 @@ impl Mount {
         let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
         poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
         let unmounter = session.unmount_callable();
-        files.connect(Arc::new(session.notifier()));
+        let cache = Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
+        files.connect(cache.clone());
         MountPoint::find(&path).inspect(MountPoint::raise_read_ahead);
-        let lane = world.scope.lane("fuse");
-        let session = world.scope.spawn(async move {
-            if let Ok(Err(error)) = lane.run(|| session.run()).await {
-                tracing::error!(%error, "the connection to the kernel failed");
-            }
-        });
-        Ok(Mount { files, scope, unmounter, session: session.owned() })
+
+        let unmounted = Arc::new(Notify::new());
+        let serving = serve(scope.lane(TaskName::Fuse), session, cache, unmounted.clone());
+        let session = scope.spawn_permanent(TaskName::Fuse, serving);
+        Ok(Mount { files, scope, unmounter, unmounted, _session: session })
     }
 
-    /// Waits until somebody has unmounted the directory. Must not be called again after it has returned.
-    pub async fn unmounted(&mut self) {
-        let _ = (&mut self.session).await;
+    /// Waits until somebody has unmounted the directory, or the mount has failed. [`Mount::stop`] must follow.
+    pub async fn ended(&self) {
+        tokio::select! {
+            biased;
+            _ = self.files.failed() => {}
+            () = self.unmounted.notified() => {}
+        }
     }
 
     /// Returns what is not stored yet.
@@ -83,32 +90,69 @@ impl Mount {
 
     /// Unmounts the directory, also if it is in use, and stores what programs have written until now.
     ///
+    /// A failed mount stays mounted, so that programs get errors and do not write to the local directory below it. Its
+    /// process must then exit, which fails all calls that still wait.
+    ///
     /// # Errors
-    /// Changes of some files could not be stored. The log names them.
+    /// The mount has failed, or changes of some files could not be stored. The log names them.
     pub async fn stop(self) -> Result<(), MountError> {
         let Mount { files, scope, mut unmounter, .. } = self;
-        if let Ok(Err(error)) = scope.blocking(move || unmounter.unmount()).await {
+        if !files.has_failed()
+            && let Ok(Err(error)) = scope.blocking(move || unmounter.unmount()).await
+        {
             tracing::warn!(%error, "could not unmount");
         }
-        let (stored, pending) = (files.clone(), scope.in_turn(|| files.status()).unstored_files);
-        match scope.spawn(async move { stored.store_all().await }).owned().await.unwrap_or(pending) {
-            0 => Ok(()),
-            files => Err(MountError::NotStored { files }),
+
+        files.stop().await
+    }
+}
+
+/// Serves the kernel's requests on `worker`. Returns only if that fails, with the reason.
+async fn serve(
+    worker: Lane,
+    session: Session<KernelRequests>,
+    cache: Arc<FuseCache>,
+    unmounted: Arc<Notify>,
+) -> String {
+    let run = move || {
+        let outcome = session.run();
+        cache.is_served.store(false, Ordering::Relaxed);
+        outcome
+    };
+    if let Err(error) = worker.run(run).await.unwrap_or_else(|killed| Err(killed.into())) {
+        return format!("cannot read the kernel's requests: {error}");
+    }
+
+    unmounted.notify_one();
+    std::future::pending().await
+}
+
+/// The kernel's cache of one mount.
+struct FuseCache {
+    notifier: Notifier,
+    /// False once no thread reads requests. An invalidation could then wait for one of them for ever.
+    is_served: AtomicBool,
+}
+
+impl FuseCache {
+    fn invalidate(&self, inode: InodeNumber, offset: i64, length: i64) {
+        if self.is_served.load(Ordering::Relaxed) {
+            // The call fails if the kernel has nothing cached, which is as good.
+            let _ = self.notifier.inval_inode(INodeNo(inode.0), offset, length);
         }
     }
 }
 
-/// The calls fail if the kernel has nothing cached, which is as good.
-impl KernelCache for Notifier {
+impl KernelCache for FuseCache {
     fn drop_attributes(&self, inode: InodeNumber) {
-        let _ = self.inval_inode(INodeNo(inode.0), -1, 0);
+        self.invalidate(inode, -1, 0);
     }
 
     fn drop_content(&self, inode: InodeNumber) {
-        let _ = self.inval_inode(INodeNo(inode.0), 0, 0);
+        self.invalidate(inode, 0, 0);
     }
 
     fn drop_pages(&self, inode: InodeNumber, span: FileSpan) {
-        let _ = self.inval_inode(INodeNo(inode.0), span.offset.cast_signed(), span.length.cast_signed());
+        self.invalidate(inode, span.offset.cast_signed(), span.length.cast_signed());
     }
 }

@@ -1,4 +1,7 @@
 //! Runs each request of the kernel in a task, which also replies, and which signals can interrupt.
+//!
+//! A panic drops the request's reply, and `fuser` sends `EIO` for a dropped reply. Work that precedes the task and
+//! could panic runs in [`Scope::run_request`], so that the thread survives.
 
 use super::interrupt::InterruptTable;
 use super::polling::RequestPoller;
@@ -15,6 +18,7 @@ const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes loc
 
 pub struct KernelRequests {
     pub(super) files: FileSystem,
+    pub(super) scope: Scope,
     tasks: TaskStarter,
     pub(super) processes: Arc<ProcessCache>,
     pub(super) interrupts: InterruptTable,
@@ -28,6 +32,7 @@ impl KernelRequests {
         files.connect_processes(processes.clone());
         KernelRequests {
             files,
+            scope: scope.clone(),
             tasks: scope.starter(),
             processes,
             interrupts,
@@ -63,12 +68,8 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let caller = Caller {
-            process: self.processes.process_of(request.pid()),
-            thread: request.pid(),
-            clears_set_id,
-            umask: 0,
-        };
+        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
+        let caller = Caller { process, thread: request.pid(), clears_set_id, umask: 0 };
         self.serve(request, reply, |files| operation(files.called_by(caller)));
     }
 

@@ -1,6 +1,7 @@
 //! What the kernel may have cached of an inode.
 
 use super::InodeState;
+use crate::job::JobFlag;
 use crate::limit::CACHE_TIME;
 use dfs_core::time::FileTime;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ pub struct KernelView {
     pub attributes_valid_until: Option<Instant>,
     /// Counts the running requests for the attributes: each holds a clone.
     pub requests: Arc<()>,
-    /// True while a task makes the kernel drop its cache.
-    pub is_drop_queued: bool,
+    /// Set while a job makes the kernel drop its cache.
+    pub drop_job: JobFlag,
 }
 
 #[derive(Clone, Copy, Debug)]

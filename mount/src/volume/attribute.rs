@@ -87,7 +87,7 @@ impl Volume {
                 return Err(Errno::PERM);
             }
         }
-        let mut lock = inode.lock().await;
+        let mut lock = self.lock_inode(inode).await;
         file.map_or(Ok(()), OpenFile::check)?;
         if let Some(size) = size {
             // The kernel changes no owner together with the size.
@@ -221,7 +221,7 @@ impl Volume {
                 AttributeUpdate { change: AttributeChange { mode, ..Default::default() }, ..Default::default() };
             return self.set_attributes(inode, update, None, None, session).await;
         }
-        let mut lock = inode.lock().await;
+        let mut lock = self.lock_inode(inode).await;
         if inode.state.lock().life.is_local() {
             lock = self.store_early(inode, lock).await?;
         }

@@ -40,17 +40,17 @@ impl Volume {
         check_size(to.end())?;
         let revision = self.stored_revision(source, FileSpan { length, ..span }).await?;
         let (inode, range) = (&target.inode, CopiedRange { source: revision, offset: span.offset, to });
-        let mut lock = inode.lock().await;
+        let mut lock = self.lock_inode(inode).await;
         target.check()?;
         if self.is_stopping() {
-            return Err(Errno::ROFS);
+            return Err(self.stopping_error());
         }
         if inode.state.lock().plan_copy(range, self.now()).is_none() {
             lock = self.store(inode, lock).await?;
         }
         // The task goes on if the caller is interrupted, so that the mount learns the result.
         let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
-        let task = self.world.scope.spawn(async move {
+        let task = self.world.scope.spawn_request(async move {
             let _lock = lock;
             volume.commit_copy(&inode, range, session).await
         });
@@ -63,7 +63,7 @@ impl Volume {
         if let Some(revision) = known()? {
             return Ok(revision);
         }
-        let _lock = self.store_early(&file.inode, file.inode.lock().await).await?;
+        let _lock = self.store_early(&file.inode, self.lock_inode(&file.inode).await).await?;
         known()?.ok_or(CANNOT_SHARE)
     }
 

@@ -20,7 +20,7 @@ impl Volume {
         if !inode.state.lock().is_sealed || flags & O_ACCMODE == O_RDONLY && !truncates {
             return Ok(None);
         }
-        let lock = inode.lock().await;
+        let lock = self.lock_inode(inode).await;
         let name = self.live.names.lock().of(inode.id).next().cloned();
         let is_locked = self.claims.table.lock().of_file(inode.state.lock().id).next().is_some();
         let mut state = inode.state.lock();

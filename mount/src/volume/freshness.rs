@@ -14,6 +14,7 @@ use dfs_client::{FileTarget, InodeId};
 use futures_util::future::join_all;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
@@ -64,7 +65,7 @@ impl Volume {
             state.pending.is_behind && state.life.is_shared() && state.store_error().is_none()
         };
         if is_behind() {
-            let lock = inode.lock().await;
+            let lock = self.lock_inode(inode).await;
             if is_behind() {
                 // Ignore the error here. The writers of the file get it.
                 drop(self.store(inode, lock).await);
@@ -118,8 +119,8 @@ impl Volume {
         }
     }
 
-    /// Keeps mappings and `sendfile` up to date, for as long as the mount exists. [`Volume::trim`] drops the outdated pages.
-    pub(super) async fn watch_read_files(&self) {
+    /// Keeps mappings and `sendfile` up to date. [`Volume::invalidate_pages`] drops the outdated pages.
+    pub(super) async fn watch_read_files(self: Arc<Self>) -> Infallible {
         loop {
             sleep(CACHE_TIME).await;
             let mut read = self.shared_open_files();

@@ -211,7 +211,7 @@ impl Volume {
         }
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
-            self.truncate(inode, inode.lock().await, 0, AttributeChange::default(), author).await?;
+            self.truncate(inode, self.lock_inode(inode).await, 0, AttributeChange::default(), author).await?;
         }
         Ok(file)
     }
@@ -221,7 +221,7 @@ impl Volume {
         if inode.state.lock().is_confirmed(Instant::now()) {
             return Ok(());
         }
-        let lock = inode.lock().await;
+        let lock = self.lock_inode(inode).await;
         let mut validity = self.refresh(inode).await?;
         if validity == Validity::Undecided {
             // Both this mount and another client have changed the file. The commit combines the changes.
@@ -247,7 +247,7 @@ impl Volume {
     pub async fn synchronise_directory(self: &Arc<Self>, directory: &Inode) -> Result<(), Errno> {
         for name in self.live.new_files(directory.id) {
             let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
-            let lock = inode.lock().await;
+            let lock = self.lock_inode(&inode).await;
             if matches!(inode.state.lock().life, Life::New(_)) {
                 drop(self.store_early(&inode, lock).await?);
             }
@@ -262,7 +262,7 @@ impl Volume {
 
     async fn store_open(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
         let began = Instant::now();
-        let lock = file.inode.lock().await;
+        let lock = self.lock_inode(&file.inode).await;
         // Each program that has waited for a failing store would otherwise add its own timeout.
         let failed = file.inode.state.lock().store_error().filter(|_| began.elapsed() >= self.settings.timeout);
         let store = async move { self.store(&file.inode, failed.map_or(Ok(lock), Err)?).await.map(drop) };
@@ -276,7 +276,7 @@ impl Volume {
     pub async fn release(self: &Arc<Self>, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.files.get(handle)?;
         if file.is_writer {
-            let lock = file.inode.lock().await;
+            let lock = self.lock_inode(&file.inode).await;
             // The kernel sends this request late. Pending changes may be those of the next program that has opened the file.
             let is_last = file.inode.state.lock().writers == 1;
             let is_retried = file.inode.state.lock().store_error().is_some();

@@ -84,6 +84,10 @@ impl Volume {
         lock: &Lock,
     ) -> Result<Option<Blocker>, Errno> {
         let (id, table, _order) = (claimed.id, &self.claims.table, claimed.order.lock().await);
+        if self.has_failed() {
+            return Err(Errno::IO);
+        }
+
         if let Some((holder, _)) = table.lock().conflict(id, locker.owner, lock) {
             return Ok(Some(Blocker::Local(holder)));
         } else if table.lock().holding(id, locker.owner).is_some_and(|holding| holding.covers(lock)) {

@@ -4,10 +4,13 @@
 //! A merge that is given up loses nothing: a later commit calls for it again.
 
 use super::Volume;
+use crate::job::run_jobs_during;
 use crate::limit::{MERGE_BACKOFF, MERGE_TRIES_MAX, MERGES_MAX, MERGES_WAIT_MAX, MERGES_WAITING_MAX};
 use dfs_client::{FileMerge, InodeId};
 use dfs_core::wire::metadata::Committed;
+use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -25,6 +28,10 @@ pub struct MergeQueue {
 }
 
 impl MergeQueue {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_empty()
+    }
+
     fn add(&mut self, id: InodeId, merge: FileMerge) {
         if let Some(waiting) = self.waiting.get_mut(&id) {
             waiting.add(merge);
@@ -54,18 +61,25 @@ impl Volume {
         }
     }
 
-    /// Starts as many of the queued merges as may run.
-    pub(super) fn start_merges(self: &Arc<Self>) {
-        while let Some((id, merge)) = self.next_merge() {
-            self.world.scope.spawn(Arc::clone(self).merge(id, merge));
+    /// Runs the queued merges.
+    pub(super) async fn run_merges(self: Arc<Self>) -> Infallible {
+        // Forget the merges that a panic has cancelled.
+        self.merges.lock().running.clear();
+        let mut jobs = FuturesUnordered::new();
+
+        loop {
+            run_jobs_during(&mut jobs, self.next_round()).await;
+
+            while let Some((id, merge)) = self.next_merge() {
+                jobs.push(self.merge(id, merge));
+            }
         }
     }
 
     /// Gives the merges some time before the mount ends. No later commit may come that calls for them again.
-    pub(super) async fn finish_merges(self: &Arc<Self>) {
+    pub(super) async fn finish_merges(&self) {
         let idle = async {
-            self.start_merges();
-            while !self.merges.lock().running.is_empty() {
+            while !self.merges.lock().is_empty() {
                 sleep(IDLE_CHECK_INTERVAL).await;
             }
         };
@@ -79,7 +93,7 @@ impl Volume {
     }
 
     /// Runs a merge, and then those that wait.
-    async fn merge(self: Arc<Self>, id: InodeId, merge: FileMerge) {
+    async fn merge(&self, id: InodeId, merge: FileMerge) {
         let mut next = Some((id, merge));
         while let Some((id, mut merge)) = next {
             for failures in 1..=MERGE_TRIES_MAX {

@@ -169,7 +169,7 @@ impl Volume {
             return Err(Errno::PERM);
         }
         let losses = inode.state.lock().losses.count;
-        let lock = self.store_early(inode, inode.lock().await).await?;
+        let lock = self.store_early(inode, self.lock_inode(inode).await).await?;
         inode.state.lock().check_losses(losses).map(|()| lock)
     }
 

@@ -113,7 +113,7 @@ impl Volume {
                 }
                 ReadPlan::Streamed => {
                     drop(memory);
-                    drop(self.store_early(&file.inode, file.inode.lock().await).await?);
+                    drop(self.store_early(&file.inode, self.lock_inode(&file.inode).await).await?);
                 }
             }
         }

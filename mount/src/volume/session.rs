@@ -6,16 +6,21 @@
 use super::Volume;
 use crate::error::errno;
 use crate::inode::Inode;
+use crate::job::run_jobs_during;
 use crate::limit::{CACHE_TIME, OPEN_FILES_CHECK_INTERVAL, REMOTE_WAITS_MAX, SETTLE_BACKOFF};
 use crate::lock_table::{ClaimState, LockTable};
 use dfs_client::{ClientError, InodeId, Session, SessionId};
 use dfs_core::lease::RENEWALS_PER_LEASE;
 use dfs_core::refusal::Refusal;
+use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::ClaimOutcome;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -51,8 +56,8 @@ pub struct ClaimedFile {
     pub order: tokio::sync::Mutex<()>,
     /// Notified when a lock in this mount ends.
     pub released: Notify,
-    /// Held by the task that settles it.
-    settling: Arc<tokio::sync::Mutex<()>>,
+    /// Held by the job that settles it.
+    settling: tokio::sync::Mutex<()>,
 }
 
 impl Claims {
@@ -69,7 +74,7 @@ impl Claims {
 
     pub fn file(&self, inode: &Arc<Inode>) -> Arc<ClaimedFile> {
         let (id, inode) = (inode.state.lock().id, Arc::clone(inode));
-        let new = || ClaimedFile { id, inode, order: ().into(), released: Notify::new(), settling: Arc::default() };
+        let new = || ClaimedFile { id, inode, order: ().into(), released: Notify::new(), settling: ().into() };
         Arc::clone(self.files.lock().entry(id).or_insert_with(|| Arc::new(new())))
     }
 
@@ -83,15 +88,13 @@ impl Claims {
 
     /// Ends the holds of closed files, and forgets the files that have no claim.
     fn prune(&self) {
-        let mut files = std::mem::take(&mut *self.files.lock());
-        files.retain(|id, file| {
+        self.files.lock().retain(|id, file| {
             let (is_closed, mut table) = (file.inode.state.lock().handles == 0, self.table.lock());
             if is_closed {
                 table.set_held(*id, false);
             }
             table.knows(*id) || Arc::strong_count(file) > 1
         });
-        *self.files.lock() = files;
     }
 }
 
@@ -133,8 +136,11 @@ impl Volume {
         if !matches!(reply, Err(ClientError::Refused(Refusal::SessionEnded))) {
             return reply.map(Some).map_err(errno);
         }
-        if self.claims.session.lock().take_if(|current| current.id() == session.id()).is_some() {
+        if self.claims.session_id() == Some(session.id()) {
+            // Mark the locks as lost first. If that panics, their changes still name the ended session, and are refused.
             let locked = self.claims.table.lock().handle_session_end();
+            self.claims.session.lock().take();
+
             let locked: Vec<_> = locked.iter().filter_map(|id| self.claims.files.lock().get(id).cloned()).collect();
             for file in locked {
                 tracing::error!(file = file.inode.describe(), session = %session.id(), "the session has ended, and locks are lost");
@@ -143,7 +149,7 @@ impl Volume {
             // Settle the changes that were made under the lost locks now, so that other programs do not add to them.
             for inode in self.files_of_lost_locks() {
                 let volume = Arc::clone(self);
-                self.world.scope.spawn(async move { volume.store_locked(&inode).await });
+                self.world.scope.spawn_transient(TaskName::FileStore, async move { volume.store_locked(&inode).await });
             }
         }
         Ok(None)
@@ -170,7 +176,7 @@ impl Volume {
         if !inode.state.lock().has_changes() {
             return Ok(());
         }
-        let stored = self.store(inode, inode.lock().await).await.map(drop);
+        let stored = self.store(inode, self.lock_inode(inode).await).await.map(drop);
         // The handles of the file report dropped changes.
         if inode.state.lock().has_changes() { stored } else { Ok(()) }
     }
@@ -221,12 +227,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Does the regular work of the session, for as long as the mount exists.
-    pub async fn keep_session(self: Arc<Self>) {
-        tokio::join!(biased; self.renew_regularly(), self.settle_regularly(), self.check_open_files());
-    }
-
-    async fn renew_regularly(self: &Arc<Self>) {
+    /// Renews the session several times in each lease.
+    pub(super) async fn renew_regularly(self: Arc<Self>) -> Infallible {
         let mut interval = CACHE_TIME;
         loop {
             sleep(interval).await;
@@ -237,39 +239,46 @@ impl Volume {
         }
     }
 
-    async fn settle_regularly(self: &Arc<Self>) {
+    /// Sends the claims that are unsettled.
+    pub(super) async fn settle_regularly(self: Arc<Self>) -> Infallible {
+        let mut jobs = FuturesUnordered::new();
+
         loop {
             for _ in 0..5 {
-                sleep(CACHE_TIME / 5).await;
+                run_jobs_during(&mut jobs, sleep(CACHE_TIME / 5)).await;
+
                 let unsettled = self.claims.table.lock().unsettled();
-                unsettled.into_iter().for_each(|id| self.spawn_settling(id));
+                jobs.extend(unsettled.into_iter().map(|id| self.settle_with_retries(id)));
             }
             self.claims.prune();
         }
     }
 
-    fn spawn_settling(self: &Arc<Self>, id: InodeId) {
+    /// Settles a file's claim, unless another job is doing that.
+    async fn settle_with_retries(self: &Arc<Self>, id: InodeId) {
         let Some(file) = self.claims.files.lock().get(&id).cloned() else { return };
-        let Ok(settling) = Arc::clone(&file.settling).try_lock_owned() else { return };
-        let volume = Arc::clone(self);
-        self.world.scope.spawn(async move {
-            let _settling = settling;
-            for failures in 1..u32::MAX {
-                let order = file.order.lock().await;
-                if volume.is_stopping() || volume.settle(&file).await.is_ok() {
-                    break;
-                }
-                drop(order);
-                sleep(SETTLE_BACKOFF.after(failures, volume.world.entropy.number())).await;
+        let Ok(_settling) = file.settling.try_lock() else { return };
+
+        for failures in 1..u32::MAX {
+            let order = file.order.lock().await;
+            if self.is_stopping() || self.settle(&file).await.is_ok() {
+                break;
             }
-        });
+            drop(order);
+            sleep(SETTLE_BACKOFF.after(failures, self.world.entropy.number())).await;
+        }
     }
 
     /// Holds the open files that have lost their last name, and refreshes all of them after a recovery of the cluster.
-    async fn check_open_files(&self) {
-        let mut history = self.client.history();
+    pub(super) async fn check_open_files(self: Arc<Self>) -> Infallible {
+        // Start with a full check and no pause, because a panic may have interrupted the last check.
+        let mut history = None;
+        let mut pause = Duration::ZERO;
+
         loop {
-            sleep(OPEN_FILES_CHECK_INTERVAL).await;
+            sleep(pause).await;
+            pause = OPEN_FILES_CHECK_INTERVAL;
+
             let stored = |inode: &Arc<Inode>| {
                 let state = inode.state.lock();
                 state.file().map(|_| (state.id, Arc::clone(inode)))

@@ -50,7 +50,7 @@ impl Volume {
             can_store && state.store_error().is_none() && (state.pending.room.is_some() || other.id == inode.id)
         });
         for other in &earlier {
-            drop(self.store_early(other, other.lock().await).await);
+            drop(self.store_early(other, self.lock_inode(other).await).await);
         }
         if earlier.is_empty() { Ok(()) } else { self.update_room(inode).await }
     }
@@ -70,7 +70,7 @@ impl Volume {
     /// Stores a file that was just created in `directory` if a quota may have no room for it.
     pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
         let room = self.room_in(directory).await?;
-        let lock = inode.lock().await;
+        let lock = self.lock_inode(inode).await;
         let has_room = {
             let mut state = inode.state.lock();
             let own = std::mem::replace(&mut state.room, room);

@@ -13,6 +13,7 @@ use dfs_core::id::RequestId;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::range::FileSpan;
+use dfs_core::task::TaskName;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::EditedRange;
 use dfs_transport::world::OwnedTask;
@@ -66,7 +67,7 @@ impl Volume {
             return Ok(lock);
         }
         let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
-        let task = self.world.scope.spawn(async move {
+        let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
             let unfinished = inode.state.lock().pending.unfinished.take();
             let new = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
             let mut progress = unfinished.map_or_else(|| StoreProgress { tries: new(), written: None }, |known| *known);
@@ -85,7 +86,7 @@ impl Volume {
 
     /// Locks an inode. If the first commit of a new file is undecided, finds out whether the cluster has its name.
     pub(super) async fn lock_decided(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
-        let lock = inode.lock().await;
+        let lock = self.lock_inode(inode).await;
         let is_undecided = {
             let state = inode.state.lock();
             state.is_frozen() && state.life.is_local()
@@ -147,7 +148,7 @@ impl Volume {
         let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
         state.pending.dirty.stream();
         let (volume, inode, is_small) = (Arc::clone(self), Arc::clone(inode), Arc::clone(&has_small_chunks));
-        let task = self.world.scope.spawn(async move {
+        let task = self.world.scope.spawn_transient(TaskName::StreamUpload, async move {
             let _permit = permit;
             if !is_near_start || !Box::pin(volume.client.is_coding()).await? {
                 return volume.stage(&inode, source, (parallel, None)).await;

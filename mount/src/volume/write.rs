@@ -79,7 +79,7 @@ impl Volume {
             file.check()?;
             self.check_write(inode, length).await?;
         }
-        let mut lock = inode.lock().await;
+        let mut lock = self.lock_inode(inode).await;
         file.check()?;
         if can_refuse && self.lacks_room(inode).await {
             // Drop a draft. Otherwise it would become a version that lacks these bytes.
@@ -197,7 +197,7 @@ impl Volume {
         let has_too_much = inode.state.lock().pending.spilled_bytes >= SPILLED_BYTES_MAX;
         let fills_commit = inode.state.lock().pending.dirty.fills_commit();
         if self.is_stopping() {
-            Err(Errno::ROFS)
+            Err(self.stopping_error())
         } else if inode.state.lock().conflicts_with(is_append) {
             self.store_early(inode, lock).await
         } else if has_too_many || has_too_much || fills_commit || lock.is_some() && !is_in_order {
@@ -226,14 +226,14 @@ impl Volume {
 
     /// Makes a file at least `size` bytes long.
     pub async fn extend(self: &Arc<Self>, file: &OpenFile, size: u64, author: Author) -> Result<(), Errno> {
-        let lock = file.inode.lock().await;
+        let lock = self.lock_inode(&file.inode).await;
         file.check().and(check_size(size))?;
         self.reshape(&file.inode, lock, Reshaping::Extend(size), author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(self: &Arc<Self>, file: &OpenFile, range: Range<u64>, author: Author) -> Result<(), Errno> {
-        let lock = file.inode.lock().await;
+        let lock = self.lock_inode(&file.inode).await;
         file.check()?;
         if range.is_empty() { Ok(()) } else { self.reshape(&file.inode, lock, Reshaping::Hole(range), author).await }
     }
@@ -247,7 +247,7 @@ impl Volume {
         author: Author,
     ) -> Result<(), Errno> {
         if self.is_stopping() {
-            return Err(Errno::ROFS);
+            return Err(self.stopping_error());
         }
         if !inode.state.lock().life.is_shared() {
             let keeps_all = match change {

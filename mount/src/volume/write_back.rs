@@ -3,11 +3,14 @@
 use super::{OpenFile, Volume};
 use crate::error::StoreError;
 use crate::inode::{Inode, WriteLock};
+use crate::job::run_jobs_during;
 use crate::limit::{KEPT_FILES_MAX, UNREPORTED_LOSSES_MAX};
 use crate::state::{Life, Naming, StoreProgress};
 use dfs_client::InodeId;
+use futures_util::stream::FuturesUnordered;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -34,38 +37,39 @@ impl Volume {
     }
 
     /// Starts the stores that are due, for as long as the mount exists.
-    pub(super) async fn write_back(self: &Arc<Self>) {
+    pub(super) async fn write_back(self: Arc<Self>) -> Infallible {
+        let mut jobs = FuturesUnordered::new();
+
         loop {
-            self.next_round().await;
+            run_jobs_during(&mut jobs, self.next_round()).await;
+
             self.failed.lock().kept.retain(|_, inode| {
                 let state = inode.state.lock();
                 state.has_changes() && state.life.naming() != Naming::Absent
             });
             for inode in self.changed_files() {
                 let mut state = inode.state.lock();
-                if !state.is_store_queued && state.poll_due(Instant::now()) {
-                    state.is_store_queued = true;
-                    self.world.scope.spawn(Arc::clone(self).store_if_due(Arc::clone(&inode)));
+                if !state.store_job.is_set() && state.poll_due(Instant::now()) {
+                    jobs.push(state.store_job.set_during(self.store_if_due(Arc::clone(&inode))));
                 }
             }
         }
     }
 
-    async fn store_if_due(self: Arc<Self>, inode: Arc<Inode>) {
-        let lock = inode.lock().await;
+    async fn store_if_due(self: &Arc<Self>, inode: Arc<Inode>) {
+        let lock = self.lock_inode(&inode).await;
         if inode.state.lock().poll_due(Instant::now()) {
             // The retry of an open draft publishes it only if the failed store would have.
             let is_open_draft = inode.state.lock().is_open_draft();
             drop(if is_open_draft { self.store_early(&inode, lock).await } else { self.store(&inode, lock).await });
         }
-        inode.state.lock().is_store_queued = false;
     }
 
     /// Returns true if a commit that no program waits for may still take effect.
     pub fn is_storing(&self) -> bool {
         self.changed_files().iter().any(|inode| {
             let state = inode.state.lock();
-            state.is_store_queued || state.is_frozen()
+            state.store_job.is_set() || state.is_frozen()
         })
     }
 

@@ -11,6 +11,7 @@ use dfs_client::report::moment::span;
 use dfs_core::unit::count;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -100,7 +101,7 @@ impl Repeats {
     }
 
     /// Logs how often lines were repeated. Never returns.
-    pub async fn report(self) {
+    pub async fn report(self) -> Infallible {
         loop {
             sleep(CHECK_INTERVAL).await;
             for (level, report) in self.due(Instant::now()) {

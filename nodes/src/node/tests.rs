@@ -41,6 +41,7 @@ mod commits;
 mod extents;
 mod forwarded;
 mod objects;
+mod panics;
 mod restarts;
 mod revocation;
 

@@ -2,15 +2,18 @@
 
 use super::{ClusterError, SETTLE_TIMEOUT};
 use crate::disk::Crash;
+use crate::process::Process;
 use crate::verdict::AnyError;
 use crate::world::Machine;
 use dfs_core::build::Build;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::model::RecoveryAdmin;
+use dfs_core::task::TaskName;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, Node, RecoverySource};
 use dfs_transport::identity::Identity;
 use dfs_transport::peers::Destination;
+use dfs_transport::world::Scope;
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
 
@@ -20,13 +23,15 @@ pub struct Member {
     identity: Identity,
     pub(super) settings: NodeSettings,
     pub(super) node: Option<Node>,
+    /// The number of panics that were injected since the node last started.
+    injected_panics: u64,
     /// The program of the next start.
     pub build: Build,
 }
 
 impl Member {
     pub(super) fn new(machine: Machine, identity: Identity, settings: NodeSettings) -> Member {
-        Member { machine, identity, settings, node: None, build: Build::default() }
+        Member { machine, identity, settings, node: None, injected_panics: 0, build: Build::default() }
     }
 
     /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
@@ -43,6 +48,7 @@ impl Member {
         match dfs_nodes::start(self.settings.clone(), environment).await {
             Ok(node) => {
                 self.node = Some(node);
+                self.injected_panics = 0;
                 Ok(())
             }
             Err(error) => {
@@ -145,6 +151,43 @@ impl Member {
     /// True if the node was started and has neither been stopped nor crashed since then.
     pub fn runs(&self) -> bool {
         self.node.is_some()
+    }
+
+    /// Returns the scope of the node's tasks, if its machine is on.
+    pub fn scope(&self) -> Option<&Scope> {
+        self.machine.process().map(Process::scope)
+    }
+
+    /// Makes a task of the node panic, if the node is running. See [`Scope::inject_panic`].
+    pub fn inject_panic(&mut self, task: TaskName, steps: u32) {
+        let Some(scope) = self.scope().cloned() else { return };
+        scope.inject_panic(task, steps);
+        self.injected_panics += 1;
+
+        // A real process exits when one of its shared tasks fails.
+        if self.injected_panics == 1 {
+            scope.clone().spawn_request(async move {
+                scope.failed().await;
+                scope.kill();
+            });
+        }
+    }
+
+    /// Withdraws an injected panic that has not happened yet.
+    pub fn cancel_panic(&self) {
+        if let Some(scope) = self.scope() {
+            scope.cancel_panic();
+        }
+    }
+
+    /// Returns the number of panics that were injected since the node last started. Each explains one restart.
+    pub fn injected_panics(&self) -> u64 {
+        self.injected_panics
+    }
+
+    /// True if the node has exited because of an injected panic.
+    pub fn has_exited_after_panic(&self) -> bool {
+        self.injected_panics > 0 && self.scope().and_then(Scope::failure).is_some()
     }
 
     /// Fails if the node has stopped unexpectedly.

@@ -14,7 +14,8 @@ use dfs_machine::serve::{prepare, serve};
 use dfs_machine::{Notes, Program};
 use dfs_nodes::Environment;
 use dfs_nodes::settings::NodeSettings;
-use dfs_transport::world::World;
+use dfs_supervision::supervisor::TreeStatus;
+use dfs_transport::world::{Scope, World};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -41,6 +42,17 @@ pub struct Host {
     starts: tokio::sync::Mutex<mpsc::UnboundedReceiver<(NodeName, Arc<ProcessControl>)>>,
     random: RefCell<Random>,
     processes: Cell<u64>,
+    /// The newest process of the service.
+    pub service: RefCell<Option<ServiceProcess>>,
+    /// The number of processes that all services have started for nodes.
+    pub node_starts: Cell<u64>,
+}
+
+/// The tasks and the actors of a service.
+#[derive(Clone)]
+pub struct ServiceProcess {
+    pub scope: Scope,
+    pub actors: Arc<TreeStatus>,
 }
 
 /// Ends the tasks and sockets of a process when it is dropped.
@@ -72,6 +84,8 @@ impl Host {
             starts: starts.into(),
             random: random.into(),
             processes: Cell::new(0),
+            service: RefCell::default(),
+            node_starts: Cell::new(0),
         }
     }
 
@@ -141,8 +155,13 @@ impl Host {
         let Ok(file) = prepare(&self.directory) else { return };
         let (mut starts, mut is_enabled) = (self.starts.lock().await, self.is_enabled.subscribe());
         while starts.try_recv().is_ok() {}
+
+        let actors = Arc::new(TreeStatus::default());
+        self.service.replace(Some(ServiceProcess { scope: world.scope.clone(), actors: actors.clone() }));
+
         let signal = async move || while is_enabled.changed().await.is_ok() && *is_enabled.borrow() {};
-        let (mut service, mut nodes) = (Box::pin(serve(world, &self.directory, file, signal)), FuturesUnordered::new());
+        let (mut service, mut nodes) =
+            (Box::pin(serve(world, &self.directory, file, actors, signal)), FuturesUnordered::new());
         loop {
             tokio::select! {
                 biased;
@@ -154,6 +173,8 @@ impl Host {
     }
 
     async fn node_process(&self, name: NodeName, control: Arc<ProcessControl>) {
+        self.node_starts.set(self.node_starts.get() + 1);
+
         let exit = tokio::select! {
             biased;
             () = control.killed.notified() => "killed".to_owned(),

@@ -7,10 +7,14 @@ use crate::network::Link;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Verdict};
 use crate::world::SimWorld;
-use dfs_client::{Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, Snapshots, TargetOptions};
+use dfs_client::{
+    Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, RoundLimits, Snapshots, TargetOptions,
+    World,
+};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::TargetRole;
+use dfs_machine::mirror::{Connector, SupervisedMirror};
 use std::net::{IpAddr, SocketAddr};
 
 /// The mirrored directory at both sites.
@@ -88,6 +92,12 @@ impl Site {
         Ok(key)
     }
 
+    fn connector(&self, key: &Identity) -> Connector {
+        let key = key.clone();
+        let seeds = self.seeds.clone();
+        Box::new(move |world, settings| Client::new(world, key.clone(), seeds.clone(), settings))
+    }
+
     fn client(&self, on: &User, key: &Identity, settings: ClientSettings) -> Result<Client, ClientError> {
         Client::new(on.world(), key.clone(), self.seeds.clone(), settings)
     }
@@ -124,6 +134,23 @@ impl<'s> Direction<'s> {
         let added = target.mirrors().add(&remote.mirrors(FileName::new(ROOT).ok()), options).await;
         remote.close().await;
         Ok(Direction { source, target, keys: [remote_key, target.issue(target_cluster, &added?).await?] })
+    }
+
+    /// Returns the world of the machine that runs the service.
+    pub fn service_world(&self) -> &World {
+        self.target.users[1].world()
+    }
+
+    /// Returns the mirror as the service runs it.
+    pub fn supervised(&self, limits: RoundLimits) -> SupervisedMirror {
+        SupervisedMirror {
+            root: self.target.root,
+            host: "first".to_owned(),
+            connect_source: self.source.connector(&self.keys[0]),
+            connect_target: self.target.connector(&self.keys[1]),
+            limits,
+            verification_interval: Some(super::VERIFICATION_INTERVAL),
+        }
     }
 
     /// Returns a client of the source on a machine of the target.

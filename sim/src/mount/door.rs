@@ -116,7 +116,10 @@ pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
         inode_cache_bytes: 32 * 1024,
         timeout: Duration::from_secs(30),
     };
-    Ok(Kernel::new(FileSystem::start(user.world(), user.client().clone(), settings).await?))
+
+    // A failed mount must not fail the user's process, or the next mount on this machine.
+    let world = user.world().with_scope(user.world().scope.with_new_owner());
+    Ok(Kernel::new(FileSystem::start(&world, user.client().clone(), settings).await?))
 }
 
 fn errno(error: ClientError) -> Errno {

@@ -13,6 +13,7 @@ use crate::world::{Machine, SimWorld};
 use bytes::Bytes;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{NodeId, Role};
+use dfs_core::task::TaskName;
 use dfs_core::wire::{Request, Service};
 use dfs_transport::authority::Authority;
 use dfs_transport::endpoint::{Dispatch, Endpoint, EndpointSettings, InboundRequest};
@@ -136,8 +137,8 @@ fn start(
     let world = machine.boot().world;
     let settings = EndpointSettings { listen: machine.socket_address(PORT), ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity.clone(), settings)?;
-    endpoint.serve(Arc::new(Hasher(world.scope.clone())));
-    world.scope.spawn(chat(world.clone(), endpoint.peers(), number, to.clone(), trace.clone()));
+    world.scope.spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Hasher(world.scope.clone()))));
+    world.scope.spawn_request(chat(world.clone(), endpoint.peers(), number, to.clone(), trace.clone()));
     Ok(endpoint.peers())
 }
 
@@ -191,7 +192,7 @@ struct Hasher(Scope);
 
 impl Dispatch for Hasher {
     fn dispatch(&self, inbound: InboundRequest) {
-        self.0.spawn(async move {
+        self.0.spawn_request(async move {
             // After a failure the stream is reset, which the caller notices.
             let _ = serve(inbound).await;
         });

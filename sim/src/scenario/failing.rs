@@ -61,7 +61,7 @@ pub(super) async fn play(how: Failing, world: &mut SimWorld) -> Verdict {
         Failing::Error => Err("an error of no known kind".into()),
         Failing::Panic => panic!("the proof panics"),
         Failing::TaskPanic => {
-            let task = world.scope().spawn(async { panic!("a task of the proof panics") });
+            let task = world.scope().spawn_request(async { panic!("a task of the proof panics") });
             let _: Result<(), _> = task.await;
             Ok(())
         }

@@ -71,8 +71,13 @@ fn start(world: &SimWorld, machine: &mut Machine, peers: &[SocketAddr], durable:
     let life = machine.boot();
     let found = check(machine.name(), &life, durable.load(Ordering::Relaxed))?;
     world.trace().record("found", format_args!("{} {found}", machine.name()));
-    life.world.scope.spawn(chatter(life.clone(), machine.socket_address(PORT), peers.to_vec(), world.trace().clone()));
-    life.world.scope.spawn(write(life.clone(), found, durable.clone()));
+    life.world.scope.spawn_request(chatter(
+        life.clone(),
+        machine.socket_address(PORT),
+        peers.to_vec(),
+        world.trace().clone(),
+    ));
+    life.world.scope.spawn_request(write(life.clone(), found, durable.clone()));
     Ok(())
 }
 
@@ -97,7 +102,7 @@ fn check(machine: &str, life: &MachineResources, durable: u64) -> Result<u64, An
 
 /// Writes consecutive numbers to the file and to the key-value store. Updates `durable`, the count of durable numbers.
 async fn write(life: MachineResources, first: u64, durable: Arc<AtomicU64>) {
-    let lane = life.world.scope.lane("numbers");
+    let lane = life.world.scope.lane(dfs_core::task::TaskName::ChunkWrites);
     let store = life.stores.open("numbers").map(Arc::new);
     let Ok(store) = store else { return };
     for number in first.. {

@@ -83,7 +83,13 @@ impl Stage<'_> {
 
     /// Starts nodes that [`FaultKind::Stop`] has stopped. Their other faults stay.
     pub async fn start(&self, nodes: Nodes) {
-        self.change("start", nodes, async |cluster, node| cluster.undo(Fault::new(FaultKind::Stop, node)).await).await;
+        self.undo(FaultKind::Stop, nodes).await;
+    }
+
+    /// Undoes one kind of fault on these nodes. Their other faults stay.
+    pub async fn undo(&self, kind: FaultKind, nodes: Nodes) {
+        let verb = format!("undo {} on", kind.name());
+        self.change(&verb, nodes, async |cluster, node| cluster.undo(Fault::new(kind, node)).await).await;
     }
 
     /// Makes a stopped metadata node the only member of a recovered metadata cluster.

@@ -3,6 +3,7 @@
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::metadata::{ActorFailure, ActorInfo};
 use dfs_transport::lock::Mutex;
+use dfs_transport::world::Scope;
 use tokio::time::Instant;
 
 /// The maximum length of a stored failure reason, in bytes. Longer reasons are cut.
@@ -14,7 +15,7 @@ pub struct TreeStatus(Mutex<Vec<ActorStatus>>);
 
 #[derive(Debug)]
 struct ActorStatus {
-    name: &'static str,
+    name: String,
     running: bool,
     /// The number of restarts because this actor failed. Restarts because of other actors do not count.
     restarts: u64,
@@ -22,6 +23,22 @@ struct ActorStatus {
 }
 
 impl TreeStatus {
+    /// Like [`TreeStatus::actors`], followed by the [restartable tasks](Scope::spawn_restartable) that were restarted.
+    #[must_use]
+    pub fn actors_and_tasks(&self, scope: &Scope) -> Vec<ActorInfo> {
+        let tasks = scope.task_statistics().restarts.into_iter().map(|(task, restarts)| ActorInfo {
+            name: task.to_string(),
+            running: true,
+            restarts: restarts.count,
+            last_failure: Some(ActorFailure {
+                ago_ms: whole_milliseconds(restarts.failed_at.elapsed()),
+                reason: shortened(&restarts.last_failure.to_string()),
+            }),
+        });
+
+        self.actors().into_iter().chain(tasks).collect()
+    }
+
     /// Returns the status of each actor, in the order in which the actors start.
     #[must_use]
     pub fn actors(&self) -> Vec<ActorInfo> {
@@ -30,7 +47,7 @@ impl TreeStatus {
             reason: reason.clone(),
         };
         let info = |actor: &ActorStatus| ActorInfo {
-            name: actor.name.to_owned(),
+            name: actor.name.clone(),
             running: actor.running,
             restarts: actor.restarts,
             last_failure: actor.last_failure.as_ref().map(failure),
@@ -45,9 +62,16 @@ impl TreeStatus {
         self.0.lock().iter().map(|actor| actor.restarts).sum()
     }
 
-    pub(super) fn begin(&self, names: impl Iterator<Item = &'static str>) {
-        let new = |name| ActorStatus { name, running: false, restarts: 0, last_failure: None };
-        *self.0.lock() = names.map(new).collect();
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    pub(super) fn added(&self, name: &str) {
+        self.0.lock().push(ActorStatus { name: name.to_owned(), running: false, restarts: 0, last_failure: None });
+    }
+
+    pub(super) fn removed(&self, index: usize) {
+        self.0.lock().remove(index);
     }
 
     pub(super) fn started(&self, index: usize) {
@@ -59,8 +83,7 @@ impl TreeStatus {
     }
 
     pub(super) fn failed(&self, index: usize, reason: &str, at: Instant) {
-        let line = reason.lines().next().unwrap_or_default();
-        let reason = line[..line.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+        let reason = shortened(reason);
         let actor = &mut self.0.lock()[index];
         (actor.running, actor.last_failure) = (false, Some((at, reason)));
     }
@@ -68,4 +91,10 @@ impl TreeStatus {
     pub(super) fn restarted(&self, index: usize) {
         self.0.lock()[index].restarts += 1;
     }
+}
+
+/// Returns the first line of `reason`, cut to [`REASON_BYTES_MAX`].
+fn shortened(reason: &str) -> String {
+    let line = reason.lines().next().unwrap_or_default();
+    line[..line.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
 }

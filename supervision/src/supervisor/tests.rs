@@ -1,8 +1,15 @@
 //! Tests the supervisor with children that fail on request.
 
 use super::*;
+use dfs_core::backoff::Backoff;
+use dfs_core::task::TaskName;
 use dfs_transport::lock::Mutex;
-use tokio::time::timeout;
+use dfs_transport::world::{Entropy, EntropySource, OwnedTask, World};
+use ractor::ActorProcessingErr;
+use std::convert::Infallible;
+use std::future::pending;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The names of children that started (`+a`) and stopped (`-a`), in order.
 type EventLog = Arc<Mutex<Vec<String>>>;
@@ -11,6 +18,7 @@ struct TestChild(&'static str, EventLog);
 
 enum ChildMessage {
     Panic,
+    Hang,
     Ping(ractor::RpcReplyPort<&'static str>),
     GetScope(ractor::RpcReplyPort<Option<String>>),
 }
@@ -38,6 +46,7 @@ impl Actor for TestChild {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ChildMessage::Panic => panic!("on purpose"),
+            ChildMessage::Hang => pending().await,
             ChildMessage::Ping(port) => {
                 let _ = port.send(self.0);
                 Ok(())
@@ -61,13 +70,13 @@ async fn start(
         .zip(&seats)
         .map(|(name, seat)| {
             let events = events.clone();
-            Child::new(name, seat, move || (TestChild(name, events.clone()), ()))
+            Child::new(name, seat, move |_| (TestChild(name, events.clone()), ()))
         })
         .collect();
     let intensity = Intensity { restarts, within: Duration::from_secs(10) };
     let tree = Tree { name: "test", strategy, intensity, children };
     let status = Arc::new(TreeStatus::default());
-    (Supervisor::start(tree, status.clone()).await.unwrap(), seats, events, status)
+    (Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap(), seats, events, status)
 }
 
 async fn wait_for(events: &EventLog, expected: &[&str]) {
@@ -86,8 +95,7 @@ async fn ping(seat: &Seat<ChildMessage>) -> Result<&'static str, crate::seat::As
 
 #[tokio::test(start_paused = true)]
 async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
-    let world = dfs_transport::world::World::production("node");
-    let (supervisor, seats, events, _) = world.scope.enter(start(Strategy::OneForOne, 3)).await;
+    let (supervisor, seats, events, _) = start(Strategy::OneForOne, 3).await;
     let scope_of = async |seat: &Seat<ChildMessage>| {
         seat.ask(ChildMessage::GetScope, Instant::now() + Duration::from_secs(5)).await
     };
@@ -95,9 +103,6 @@ async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
     assert!(seats[1].cast(ChildMessage::Panic).is_ok());
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
     assert_eq!(scope_of(&seats[1]).await.unwrap().as_deref(), Some("node"));
-    supervisor.stop().await;
-    let (supervisor, seats, _, _) = start(Strategy::OneForOne, 3).await;
-    assert_eq!(scope_of(&seats[0]).await.unwrap(), None);
     supervisor.stop().await;
 }
 
@@ -149,7 +154,245 @@ async fn too_many_panics_end_the_tree_with_the_reason() {
     }
     let reason = timeout(Duration::from_secs(5), supervisor.gave_up()).await.unwrap();
     assert!(
-        matches!(&reason, GaveUp::TooManyRestarts { child: "a", restarts: 3, reason, .. } if reason.contains("on purpose")),
+        matches!(&reason, GaveUp::TooManyRestarts { child, restarts: 3, reason, .. } if child == "a" && reason.contains("on purpose")),
         "{reason}"
     );
+}
+
+/// Any name of a task.
+const TASK: TaskName = TaskName::Scrub;
+/// The clock is paused, so all work that is ready completes during this time.
+const MOMENT: Duration = Duration::from_millis(10);
+
+/// A running tree that allows one restart without a back-off.
+struct TestTree {
+    supervisor: Supervisor,
+    scope: Scope,
+    status: Arc<TreeStatus>,
+    dynamic: DynamicChildren,
+}
+
+impl TestTree {
+    async fn start(children: Vec<Child>) -> TestTree {
+        let scope = World::production("node").scope;
+        let status = Arc::new(TreeStatus::default());
+        let dynamic = DynamicChildren::default();
+
+        let intensity = Intensity { restarts: 1, ..Intensity::DEFAULT };
+        let tree = Tree { name: "test", strategy: Strategy::RestForOne, intensity, children };
+        let supervisor = Supervisor::start_dynamic(&scope, tree, status.clone(), &dynamic).await.unwrap();
+
+        TestTree { supervisor, scope, status, dynamic }
+    }
+
+    /// Asserts that the first child runs again after one failure.
+    #[track_caller]
+    fn assert_restarted(&self, reason: &str) {
+        let actor = self.status.actors().remove(0);
+        assert!(actor.running && actor.restarts == 1, "{actor:?}");
+        assert_eq!(actor.last_failure.unwrap().reason, reason);
+    }
+
+    async fn gave_up(&self) -> Option<GaveUp> {
+        timeout(MOMENT, self.supervisor.gave_up()).await.ok()
+    }
+}
+
+/// An actor that starts only if it gets a permit. A task of its task then holds the permit.
+struct PermitHolder(Scope);
+
+impl PermitHolder {
+    fn child(seat: &Seat<ChildMessage>, permits: Arc<Semaphore>) -> Child {
+        Child::new("holder", seat, move |scope| (PermitHolder(scope), permits.clone()))
+    }
+}
+
+impl Actor for PermitHolder {
+    type Msg = ChildMessage;
+    type State = OwnedTask<()>;
+    type Arguments = Arc<Semaphore>;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<ChildMessage>,
+        permits: Arc<Semaphore>,
+    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
+        let inner_task = self.0.spawn_permanent(TaskName::Inventory, hold(permits.try_acquire_owned()?));
+        Ok(self.0.spawn_permanent(TASK, hold(inner_task)))
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<ChildMessage>,
+        message: ChildMessage,
+        _: &mut OwnedTask<()>,
+    ) -> Result<(), ActorProcessingErr> {
+        assert!(matches!(message, ChildMessage::Hang), "on purpose");
+        pending().await
+    }
+}
+
+async fn hold<T>(_value: T) -> Infallible {
+    pending().await
+}
+
+/// Returns only the number with which a back-off has no jitter.
+struct NoJitter;
+
+impl EntropySource for NoJitter {
+    fn fill(&self, bytes: &mut [u8]) {
+        bytes.copy_from_slice(&500_u64.to_le_bytes());
+    }
+}
+
+/// Gives a child pauses of one, two and then four seconds.
+fn with_backoff(child: Child) -> Child {
+    child.with_backoff(Backoff::new(1_000, 4_000), &Entropy::new(NoJitter))
+}
+
+fn logged_child(name: &'static str, seat: &Seat<ChildMessage>, events: &EventLog) -> Child {
+    let events = events.clone();
+    Child::new(name, seat, move |_| (TestChild(name, events.clone()), ()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_a_task_restarts_its_actor() {
+    let tree = TestTree::start(vec![Child::task("a", TASK, hold)]).await;
+
+    tree.scope.inject_panic(TASK, 0);
+    sleep(MOMENT).await;
+
+    tree.assert_restarted("the task scrub panicked: injected fault");
+    assert_eq!(tree.gave_up().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_permanent_task_that_returns_restarts_its_actor() {
+    let run = |_| async {
+        sleep(2 * MOMENT).await;
+        "the socket is closed"
+    };
+    let tree = TestTree::start(vec![Child::task("a", TASK, run)]).await;
+
+    sleep(3 * MOMENT).await;
+    tree.assert_restarted("the socket is closed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tasks_of_a_failed_actor_are_gone_before_it_restarts() {
+    let seat = Seat::new();
+    let tree = TestTree::start(vec![PermitHolder::child(&seat, Arc::new(Semaphore::new(1)))]).await;
+    sleep(MOMENT).await;
+
+    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    sleep(MOMENT).await;
+
+    tree.assert_restarted("on purpose");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_actor_that_hangs_after_its_task_failed_is_killed_and_restarts() {
+    let seat = Seat::new();
+    let tree = TestTree::start(vec![PermitHolder::child(&seat, Arc::new(Semaphore::new(1)))]).await;
+    assert!(seat.cast(ChildMessage::Hang).is_ok());
+    sleep(MOMENT).await;
+
+    tree.scope.inject_panic(TASK, 0);
+    sleep(STOP_WITHIN + MOMENT).await;
+
+    tree.assert_restarted("the task scrub panicked: injected fault");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_of_a_shared_task_ends_the_tree() {
+    let tree = TestTree::start(Vec::new()).await;
+    let _task = tree.scope.spawn_permanent(TASK, async { "the disk is gone" });
+
+    let failure = TaskFailure::Ended { task: TASK, reason: "the disk is gone".to_owned() };
+    assert_eq!(tree.gave_up().await, Some(GaveUp::SharedTaskFailed(failure)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_the_supervisor_is_reported_and_ends_its_children() {
+    let tree = TestTree::start(vec![Child::task("a", TASK, hold)]).await;
+
+    // The supervisor itself calls the function that creates an actor.
+    tree.dynamic.add(Child::new::<TestChild>("b", &Seat::new(), |_| panic!("on purpose")));
+    sleep(MOMENT).await;
+
+    assert_eq!(tree.gave_up().await, Some(GaveUp::SupervisorPanicked));
+    assert_eq!(tree.scope.task_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_is_no_failure_and_cancels_a_restart() {
+    let tree = TestTree::start(vec![with_backoff(Child::task("a", TASK, |_| async { "failed" }))]).await;
+    sleep(MOMENT).await;
+
+    tree.supervisor.stop().await;
+
+    assert_eq!(tree.gave_up().await, None);
+    assert_eq!(tree.scope.task_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
+    let seat = Seat::new();
+    let other_events = EventLog::default();
+    let child = with_backoff(logged_child("a", &seat, &EventLog::default()));
+    let tree = TestTree::start(vec![child, logged_child("b", &Seat::new(), &other_events)]).await;
+
+    for (uptime_s, pause_s) in [(0, 1), (0, 2), (0, 4), (59, 4), (60, 1)] {
+        sleep(Duration::from_secs(uptime_s)).await;
+        assert!(seat.cast(ChildMessage::Panic).is_ok());
+
+        sleep(Duration::from_secs(pause_s) - MOMENT).await;
+        assert!(seat.is_vacant());
+        sleep(2 * MOMENT).await;
+        assert_eq!(ping(&seat).await, Ok("a"));
+    }
+
+    assert_eq!(tree.status.restarts(), 5);
+    assert_eq!(*other_events.lock(), ["+b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_with_a_backoff_is_retried_if_it_cannot_start() {
+    let permits = Arc::new(Semaphore::new(0));
+    let tree = TestTree::start(vec![with_backoff(PermitHolder::child(&Seat::new(), permits.clone()))]).await;
+
+    permits.add_permits(1);
+    sleep(Duration::from_secs(1) + MOMENT).await;
+
+    tree.assert_restarted("no permits available");
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_are_added_replaced_and_removed_while_the_tree_runs() {
+    let seat = Seat::new();
+    let events = EventLog::default();
+    let tree = TestTree::start(vec![logged_child("a", &Seat::new(), &events)]).await;
+
+    tree.dynamic.add(logged_child("b", &seat, &events));
+    tree.dynamic.add(logged_child("b", &seat, &events));
+    tree.dynamic.remove("a");
+    wait_for(&events, &["+a", "+b", "-b", "+b", "-a"]).await;
+
+    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    sleep(MOMENT).await;
+    tree.assert_restarted("on purpose");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_is_removed_during_its_pause_does_not_restart() {
+    let seat = Seat::new();
+    let events = EventLog::default();
+    let tree = TestTree::start(vec![with_backoff(logged_child("a", &seat, &events))]).await;
+    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    sleep(MOMENT).await;
+
+    tree.dynamic.remove("a");
+    sleep(Duration::from_secs(10)).await;
+
+    assert_eq!(*events.lock(), ["+a"]);
 }

@@ -164,6 +164,8 @@ fn the_service_reports_to_its_manager_and_runs_once() {
     assert_eq!(receive(), "READY=1");
     assert_eq!([receive(), receive()], ["WATCHDOG=1\nSTATUS=running: metadata-1, storage-1"; 2]);
     site.run(1, "serve").fails(4, "running already");
+    kill_process(process_of(&site, 1, "storage", 1), Signal::KILL).unwrap();
+    wait_until("the status shows the restart", || receive().contains("; restarts: storage-1 ("));
     manager.set_nonblocking(true).unwrap();
     while manager.recv(&mut []).is_ok() {}
     assert_eq!(site.stop(1), Some(0));

@@ -7,6 +7,7 @@
 use super::socket::SEND_BYTES_MAX;
 use crate::lock::Mutex;
 use crate::world::Scope;
+use dfs_core::task::TaskName;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::BTreeMap;
@@ -139,7 +140,7 @@ impl AsyncUdpSocket for BatchingSocket {
         let mut batch = Batch { ecn, src_ip, packet_bytes, contents: Vec::with_capacity(SEND_BYTES_MAX) };
         batch.contents.extend_from_slice(contents);
         self.shared.held.lock().insert(destination, batch);
-        self.scope.spawn(self.shared.clone().flush(destination));
+        self.scope.spawn_transient(TaskName::PacketFlush, self.shared.clone().flush(destination));
         Ok(())
     }
 

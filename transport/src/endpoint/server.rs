@@ -118,7 +118,7 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
             continue;
         };
         let (shared, limits, dispatch) = (shared.clone(), limits.clone(), dispatch.clone());
-        shared.world.scope.clone().spawn(async move {
+        shared.world.scope.clone().spawn_request(async move {
             let _connection = connection;
             serve_connection(shared, limits, dispatch, (incoming, large), handshake).await;
         });
@@ -178,7 +178,7 @@ async fn serve_connection(
             large.unfit.notified().await;
             UnreachableReason::Lost.close(&connection);
         };
-        scope.spawn(closing).owned()
+        scope.spawn_request(closing).owned()
     });
     let session = Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
     let end = loop {
@@ -186,7 +186,10 @@ async fn serve_connection(
             Ok(streams) => {
                 let exchange =
                     Exchange::new(&opened, streams, (Instant::now() + HEADER_WAIT).into(), MESSAGE_BYTES_MAX);
-                scope.spawn(serve_stream(session.clone(), exchange.for_level(session.hello.build.levels.newest)));
+                scope.spawn_request(serve_stream(
+                    session.clone(),
+                    exchange.for_level(session.hello.build.levels.newest),
+                ));
             }
             Err(error) => break error,
         }

@@ -78,7 +78,7 @@ async fn the_dispatch_receives_the_identity_of_the_sender() {
     let fixture = Fixture::new();
     let server = fixture.endpoint(Role::Metadata, "1");
     let witness = Arc::new(Witness(Mutex::new(None)));
-    server.serve(witness.clone());
+    server.world().scope.spawn_transient(TaskName::Listener, server.serve(witness.clone()));
     let client = fixture.endpoint(Role::Storage, "42");
     client.set_cluster(ClusterId(5).into());
     client.set_incarnation(Incarnation(9));
@@ -324,4 +324,25 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     call().await.unwrap_err();
     assert!(identity.renew(&issued(0), now).unwrap());
     call().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_panic_before_held_packets_are_sent_fails_the_owner() {
+    use quinn::AsyncUdpSocket;
+
+    let scope = World::production("test").scope;
+    let socket = BatchingSocket::new(Arc::new(socket::tests::Recorder::default()), scope.clone());
+    let ten_packets = quinn::udp::Transmit {
+        destination: ([127, 0, 0, 1], 2).into(),
+        ecn: None,
+        contents: &[0; 14_000],
+        segment_size: Some(1400),
+        src_ip: None,
+    };
+
+    scope.inject_panic(TaskName::PacketFlush, 0);
+    socket.try_send(&ten_packets).unwrap();
+    scope.wait_until_idle().await;
+
+    assert_eq!(scope.failure().unwrap().to_string(), "the task packet-flush panicked: injected fault");
 }

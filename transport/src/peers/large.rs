@@ -13,6 +13,7 @@ use crate::endpoint::{DatagramSize, LargePackets, Shared, suits_large_packets};
 use crate::lock::Mutex;
 use crate::world::OwnedTask;
 use dfs_core::backoff::Backoff;
+use dfs_core::task::TaskName;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ const LASTING_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct LargeConnection {
     offer: Arc<Offer>,
-    _task: OwnedTask<Infallible>,
+    _task: OwnedTask<()>,
 }
 
 #[derive(Debug, Default)]
@@ -53,8 +54,14 @@ impl LargeConnection {
     pub(super) fn beside(ordinary: &PeerConnection, shared: &Arc<Shared>, to: Destination) -> Option<LargeConnection> {
         ordinary.allows_large_packets().then(|| {
             let offer = Arc::<Offer>::default();
-            let task = shared.world.scope.spawn(offer.clone().keep(ordinary.clone(), shared.clone(), to));
-            LargeConnection { offer, _task: task.owned() }
+            let keep = {
+                let offer = offer.clone();
+                let ordinary = ordinary.clone();
+                let shared = shared.clone();
+                move || offer.clone().keep(ordinary.clone(), shared.clone(), to)
+            };
+
+            LargeConnection { offer, _task: shared.world.scope.spawn_restartable(TaskName::LargePackets, keep) }
         })
     }
 
@@ -67,6 +74,9 @@ impl LargeConnection {
 
 impl Offer {
     async fn keep(self: Arc<Self>, ordinary: PeerConnection, shared: Arc<Shared>, to: Destination) -> Infallible {
+        // After a restart, stop offering the old connection, which nobody watches any more.
+        *self.connection.lock() = None;
+
         let mut failures = 0;
         loop {
             let packets = LargePackets::beside(ordinary.quic(), self.until_suitable(ordinary.quic()).await);

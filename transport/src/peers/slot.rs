@@ -17,6 +17,7 @@ use crate::lock::Mutex;
 use crate::world::OwnedTask;
 use dfs_core::id::KeyId;
 use dfs_core::limit::{CONNECTION_UNUSED_MS, PEER_BACKOFF, STANDSTILL_ENDS_CONNECTIONS_MS};
+use dfs_core::task::TaskName;
 use dfs_core::time::WallTime;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -132,7 +133,7 @@ impl ConnectionSlot {
         }
         let (sender, outcome) = watch::channel(None);
         *state = SlotState::Connecting(outcome.clone());
-        shared.world.scope.spawn(open(self.clone(), shared.clone(), sender));
+        shared.world.scope.spawn_request(open(self.clone(), shared.clone(), sender));
         Err(outcome)
     }
 
@@ -156,7 +157,11 @@ impl ConnectionSlot {
         match outcome {
             Ok(connection) => {
                 *failures = 0;
-                let dropping_unused = shared.world.scope.spawn(drop_unused(Arc::downgrade(self))).owned();
+                let dropping_unused = shared
+                    .world
+                    .scope
+                    .spawn_transient(TaskName::IdleConnection, drop_unused(Arc::downgrade(self)))
+                    .owned();
                 *state = SlotState::Connected {
                     connection: connection.clone(),
                     large: LargeConnection::beside(connection, shared, self.to),

@@ -13,6 +13,7 @@ use dfs_core::backoff::Backoff;
 use dfs_core::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, RenewCertificate};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -56,7 +57,7 @@ impl Renewer {
     }
 
     /// Renews the certificate whenever that is due. Never returns.
-    pub async fn keep_valid(&self) {
+    pub async fn keep_valid(&self) -> Infallible {
         loop {
             self.renew_if_due().await;
             self.wait(CHECK_INTERVAL).await;

@@ -4,12 +4,17 @@
 //! Jobs therefore queue up as they do at a real disk, and a simulated crash can happen between a write and its
 //! completion.
 //!
+//! The jobs of a lane share state, which a panic may leave half changed. So a panic fails the lane's owner, and no
+//! further job runs.
+//!
 //! The queue of a lane has no limit of its own. Callers limit it: they post jobs only for requests that hold a permit.
 
-use super::scope::Killed;
+use super::scope::{Killed, Scope};
 use crate::gauge::Gauge;
+use dfs_core::task::TaskName;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
 /// Passes the result of a job to the caller. Runs after the job, unless the node was killed meanwhile.
@@ -28,17 +33,49 @@ pub trait LaneQueue: Send + Sync + 'static {
 /// queued jobs are done.
 #[derive(Clone)]
 pub struct Lane {
-    name: Arc<str>,
+    link: Arc<LaneLink>,
     queue: Arc<dyn LaneQueue>,
     waiting: Gauge,
     unfinished: Gauge,
 }
 
+/// Links a lane to its owner.
+struct LaneLink {
+    scope: Scope,
+    task: TaskName,
+    has_panicked: AtomicBool,
+}
+
+impl LaneLink {
+    /// Runs `work` and returns its result, unless it or earlier work panicked.
+    fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        if self.has_panicked.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        let outcome = self.scope.run_linked(self.task, work);
+        self.has_panicked.store(outcome.is_err(), Ordering::Relaxed);
+        outcome.ok()
+    }
+
+    /// Returns a job that runs `job` and its delivery under this link.
+    fn guard(self: Arc<Self>, job: Job) -> Job {
+        Box::new(move || {
+            let delivery = self.run(job);
+            Box::new(move || {
+                if let Some(deliver) = delivery {
+                    self.run(deliver);
+                }
+            })
+        })
+    }
+}
+
 impl Lane {
-    /// Creates a handle to the worker that takes its jobs from `queue`. The name is for debug output.
-    #[must_use]
-    pub fn new(name: &str, queue: Arc<dyn LaneQueue>) -> Lane {
-        Lane { name: name.into(), queue, waiting: Gauge::default(), unfinished: Gauge::default() }
+    /// Creates a handle to the worker that takes its jobs from `queue`.
+    pub(super) fn new(scope: &Scope, task: TaskName, queue: Arc<dyn LaneQueue>) -> Lane {
+        let link = Arc::new(LaneLink { scope: scope.clone(), task, has_panicked: AtomicBool::new(false) });
+        Lane { link, queue, waiting: Gauge::default(), unfinished: Gauge::default() }
     }
 
     /// Returns the number of queued jobs that have not started yet.
@@ -56,7 +93,7 @@ impl Lane {
     /// Queues blocking `work` and waits for its result.
     ///
     /// # Errors
-    /// [`Killed`] if the node was killed, or `work` panicked.
+    /// [`Killed`] if the node was killed, or this job or an earlier one panicked.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Killed> {
         let (result, done) = oneshot::channel();
         self.post(work, |outcome| {
@@ -65,7 +102,7 @@ impl Lane {
         done.await.map_err(|_| Killed)
     }
 
-    /// Queues blocking `work` and returns at once. The result is later passed to `deliver`. If `work` panics or the
+    /// Queues blocking `work` and returns at once. The result is later passed to `deliver`. If a job panics or the
     /// node is killed, `deliver` is never called.
     pub fn post<T: Send + 'static>(
         &self,
@@ -73,19 +110,21 @@ impl Lane {
         deliver: impl FnOnce(T) + Send + 'static,
     ) {
         let (waiting, unfinished) = (self.waiting.enter(), self.unfinished.enter());
-        self.queue.post(Box::new(move || {
+        let job: Job = Box::new(move || {
             drop(waiting);
             let outcome = work();
             Box::new(move || {
                 drop(unfinished);
                 deliver(outcome);
             })
-        }));
+        });
+
+        self.queue.post(self.link.clone().guard(job));
     }
 }
 
 impl fmt::Debug for Lane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Lane({})", self.name)
+        write!(f, "Lane({})", self.link.task)
     }
 }

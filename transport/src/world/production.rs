@@ -3,15 +3,15 @@
 
 mod job_batches;
 
-use super::lane::{Delivery, Job, Lane, LaneQueue};
+use super::lane::{Delivery, Job, LaneQueue};
 use super::scope::{Offload, Scope};
 use super::{Entropy, EntropySource, Network, TaskThread, WallClock, World};
+use dfs_core::task::TaskName;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use job_batches::JobBatches;
 use nix::sys::socket::{getsockopt, sockopt};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Once, mpsc};
 use std::time::SystemTime;
 
@@ -105,14 +105,14 @@ struct Threads(Arc<JobBatches>);
 
 impl Offload for Threads {
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
-    fn lane(&self, scope: &Scope, name: &str) -> Lane {
+    fn lane(&self, scope: &Scope, name: &str) -> Arc<dyn LaneQueue> {
         let (sender, receiver) = mpsc::channel();
         let scope = scope.clone();
         std::thread::Builder::new()
             .name(name.chars().take(15).collect())
             .spawn(move || receiver.into_iter().filter_map(|job| perform(&scope, job)).for_each(|deliver| deliver()))
             .expect("the operating system can start a thread");
-        Lane::new(name, Arc::new(ThreadQueue(sender)))
+        Arc::new(ThreadQueue(sender))
     }
 
     fn blocking(&self, scope: &Scope, job: Job) {
@@ -131,9 +131,14 @@ impl Offload for Threads {
             }
             Err(error) => drop(started.send(Err(error))),
         };
-        std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+
+        let owner = scope.clone();
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || owner.run_linked(TaskName::RuntimeThread, run))?;
+
         // Standstills and batches of blocking jobs belong to one thread, so it has a scope of its own.
-        let scope = Scope::new(scope.name(), Arc::new(Threads::default()));
+        let scope = scope.for_thread(Arc::new(Threads::default()));
         Ok(TaskThread { scope, runtime: start.recv().map_err(io::Error::other)??, _running: Some(running) })
     }
 
@@ -151,13 +156,14 @@ impl LaneQueue for ThreadQueue {
     }
 }
 
-/// Runs a job and returns its result. If the job panics, the panic hook logs that, the job's caller gets `Killed`, and
-/// the worker continues.
+/// Runs a job and returns its result, unless the scope is killed. Jobs catch their own panics.
 fn perform(scope: &Scope, job: Job) -> Option<Delivery> {
     if scope.is_killed() {
         return None;
     }
-    catch_unwind(AssertUnwindSafe(job)).ok().filter(|_| !scope.is_killed())
+
+    let delivery = job();
+    if scope.is_killed() { None } else { Some(delivery) }
 }
 
 #[cfg(test)]
@@ -184,17 +190,17 @@ mod tests {
     #[tokio::test]
     async fn a_killed_scope_has_no_tasks() {
         let world = World::production("test");
-        let task = world.scope.spawn(std::future::pending::<()>());
-        let nested = world.scope.spawn(async {
+        let task = world.scope.spawn_request(std::future::pending::<()>());
+        let nested = world.scope.spawn_request(async {
             let scope = Scope::current().expect("a scope spawned this task");
-            scope.spawn(std::future::pending::<()>()).await
+            scope.spawn_request(std::future::pending::<()>()).await
         });
         tokio::task::yield_now().await;
         assert_eq!(world.scope.task_count(), 3);
         world.scope.kill();
         assert!(task.await.is_err());
         assert!(nested.await.is_err());
-        assert!(world.scope.spawn(async {}).await.is_err());
+        assert!(world.scope.spawn_request(async {}).await.is_err());
         assert_eq!(world.scope.task_count(), 0);
     }
 
@@ -218,12 +224,12 @@ mod tests {
             }
             steps.load(Ordering::Relaxed)
         };
-        world.scope.spawn(counting(&steps));
+        world.scope.spawn_request(counting(&steps));
         assert!(turns().await > 0);
         scope.pause();
         assert!(world.scope.is_paused(), "clones are the same scope");
         let before = turns().await;
-        let late = world.scope.spawn(async { 7 });
+        let late = world.scope.spawn_request(async { 7 });
         assert_eq!(turns().await, before);
         assert!(!late.is_finished());
         scope.resume();
@@ -234,9 +240,9 @@ mod tests {
     #[tokio::test]
     async fn a_paused_scope_can_be_killed() {
         let world = World::production("test");
-        let waiting = world.scope.spawn(std::future::pending::<()>());
+        let waiting = world.scope.spawn_request(std::future::pending::<()>());
         world.scope.pause();
-        let unstarted = world.scope.spawn(async {});
+        let unstarted = world.scope.spawn_request(async {});
         tokio::task::yield_now().await;
         world.scope.kill();
         assert_eq!((waiting.await, unstarted.await), (Err(Killed), Err(Killed)));
@@ -245,15 +251,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lane_works_in_order_and_survives_a_panic() {
+    async fn a_lane_works_in_order() {
         let world = World::production("test");
-        let lane = world.scope.lane("test");
+        let lane = world.scope.lane(TaskName::ChunkWrites);
         let (sender, receiver) = mpsc::channel();
         for number in 0..10 {
             let sender = sender.clone();
             lane.post(move || sender.send(number), |_| {});
         }
-        assert!(lane.run(|| panic!("on purpose")).await.is_err());
         assert_eq!(lane.run(|| 7).await.unwrap(), 7);
         assert_eq!(receiver.try_iter().collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
         assert_eq!(lane.waiting(), 0);
@@ -277,7 +282,7 @@ mod tests {
     #[tokio::test]
     async fn an_owned_task_ends_with_its_handle() {
         let world = World::production("test");
-        let task = world.scope.spawn(std::future::pending::<()>()).owned();
+        let task = world.scope.spawn_request(std::future::pending::<()>()).owned();
         drop(task);
         tokio::time::timeout(Duration::from_secs(5), async {
             while world.scope.task_count() > 0 {

@@ -8,6 +8,7 @@
 
 use super::scope::Scope;
 use crate::lock::Mutex;
+use dfs_core::task::TaskName;
 use futures_util::FutureExt;
 use std::future::Future;
 use std::pin::pin;
@@ -71,7 +72,7 @@ impl Scope {
             started
         };
         if !is_ticking {
-            self.spawn(Ticker(Some(self.standstills().clone())).run(began + TICK));
+            self.spawn_transient(TaskName::StallDetector, Ticker(Some(self.standstills().clone())).run(began + TICK));
         }
         Stopwatch { scope: self.clone(), began, earlier }
     }
@@ -193,7 +194,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_standstill_costs_a_deadline_one_tick_at_most() {
         let (scope, began) = (World::production("test").scope, Instant::now());
-        let waiting = scope.spawn({
+        let waiting = scope.spawn_request({
             let scope = scope.clone();
             async move { scope.timeout(5 * SECOND, pending::<()>()).await }
         });

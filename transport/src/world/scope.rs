@@ -1,24 +1,32 @@
 //! Scopes: each owns all tasks of one node, and can pause or end them together.
 //!
+//! Each handle of a scope also has an *owner*, such as an actor. The owner fails when a background task that was spawned
+//! through its handle fails. `spawn.rs` has the kinds of tasks.
+//!
 //! Inside a task, [`Scope::current`] returns the scope that spawned the task. Libraries that spawn tasks through a
 //! static function, such as the Raft library, need this.
 
-use super::lane::{Delivery, Job, Lane};
+use super::failure::{TaskFailure, TaskStatistics};
+use super::injection::PanicInjector;
+use super::lane::{Delivery, Job, Lane, LaneQueue};
 use super::running_time::Standstills;
 use super::thread::TaskThread;
 use super::turns::Turns;
 use crate::lock::Mutex;
+use dfs_core::task::TaskName;
 use futures_util::future::BoxFuture;
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
 /// The error of a task or job that ended without a result: its node was killed, or the work panicked.
@@ -35,7 +43,7 @@ impl From<Killed> for io::Error {
 /// Runs blocking work apart from the async tasks: on threads in production, with simulated delays in simulation.
 pub trait Offload: Send + Sync + 'static {
     /// Creates a worker that runs blocking jobs one after another, until `scope` is killed.
-    fn lane(&self, scope: &Scope, name: &str) -> Lane;
+    fn lane(&self, scope: &Scope, name: &str) -> Arc<dyn LaneQueue>;
     /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was killed.
     fn blocking(&self, scope: &Scope, job: Job);
     /// Implements [`Scope::thread`].
@@ -48,13 +56,25 @@ tokio::task_local! {
     static CURRENT: Scope;
 }
 
-/// Owns all tasks of one node, and can pause or end them together. Clones refer to the same tasks.
+/// Owns all tasks of one node, and can pause or end them together. Clones have the same tasks and the same owner.
 #[derive(Clone)]
-pub struct Scope(Arc<Inner>);
+pub struct Scope {
+    inner: Arc<Inner>,
+    /// The first failure among the owner's background tasks.
+    owner: Arc<watch::Sender<Option<TaskFailure>>>,
+}
+
+/// What the scopes of all threads of a process share.
+#[derive(Default)]
+struct ProcessState {
+    statistics: Mutex<TaskStatistics>,
+    injector: PanicInjector,
+}
 
 struct Inner {
     name: String,
     offload: Arc<dyn Offload>,
+    process: Arc<ProcessState>,
     /// True while the scope is paused. Read without a lock before every poll of every task, but changed only while
     /// `tasks` is locked.
     paused: AtomicBool,
@@ -64,11 +84,26 @@ struct Inner {
     turns: OnceLock<Arc<Turns>>,
 }
 
+impl Inner {
+    fn new(name: String, offload: Arc<dyn Offload>, process: Arc<ProcessState>) -> Arc<Inner> {
+        Arc::new(Inner {
+            name,
+            offload,
+            process,
+            paused: AtomicBool::new(false),
+            tasks: Mutex::default(),
+            standstills: Arc::default(),
+            turns: OnceLock::new(),
+        })
+    }
+}
+
 #[derive(Default)]
 struct Tasks {
     killed: bool,
     next: u64,
-    alive: BTreeMap<u64, AbortHandle>,
+    /// A task has no handle while it is being spawned.
+    alive: BTreeMap<u64, Option<AbortHandle>>,
     /// The wakers of tasks that must run again when the scope is resumed, by task id.
     woken: BTreeMap<u64, Waker>,
 }
@@ -76,16 +111,72 @@ struct Tasks {
 impl Scope {
     /// Creates a scope without tasks. `offload` will run its blocking work.
     pub fn new(name: impl Into<String>, offload: Arc<dyn Offload>) -> Scope {
-        let (paused, tasks, standstills, turns) = Default::default();
-        Scope(Arc::new(Inner { name: name.into(), offload, paused, tasks, standstills, turns }))
+        Scope { inner: Inner::new(name.into(), offload, Arc::default()), owner: Arc::default() }
+    }
+
+    /// Creates the scope of another thread. It has its own tasks, and the same owner.
+    pub(super) fn for_thread(&self, offload: Arc<dyn Offload>) -> Scope {
+        let inner = Inner::new(self.inner.name.clone(), offload, self.inner.process.clone());
+        Scope { inner, owner: self.owner.clone() }
+    }
+
+    /// Returns a handle to the same scope for a new owner, which must wait in [`Scope::failed`].
+    ///
+    /// Only failures are separate: pausing or killing either handle affects all tasks.
+    #[must_use]
+    pub fn with_new_owner(&self) -> Scope {
+        Scope { inner: self.inner.clone(), owner: Arc::default() }
+    }
+
+    /// Waits until one of the owner's background tasks fails, and returns the first failure.
+    pub async fn failed(&self) -> TaskFailure {
+        let mut failures = self.owner.subscribe();
+        let failure = failures.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
+        failure.expect("this handle keeps the channel open")
+    }
+
+    /// Returns the first failure among the owner's background tasks, if there was one.
+    #[must_use]
+    pub fn failure(&self) -> Option<TaskFailure> {
+        self.owner.borrow().clone()
+    }
+
+    /// Returns the panics of requests and the restarts of tasks in the whole process.
+    #[must_use]
+    pub fn task_statistics(&self) -> TaskStatistics {
+        self.statistics().lock().clone()
+    }
+
+    /// Fails the owner. Later failures are ignored, because they are usually consequences of the first.
+    pub(super) fn fail(&self, failure: TaskFailure) {
+        self.owner.send_modify(|first| {
+            first.get_or_insert(failure);
+        });
+    }
+
+    /// Fails the owner of the background task `task`. Without a name, only counts the panic of a request.
+    pub(super) fn report_panic(&self, task: Option<TaskName>, payload: &(dyn Any + Send)) -> Killed {
+        match task {
+            Some(task) => self.fail(TaskFailure::from_panic(task, payload)),
+            None => self.statistics().lock().request_panics += 1,
+        }
+        Killed
+    }
+
+    pub(super) fn statistics(&self) -> &Mutex<TaskStatistics> {
+        &self.inner.process.statistics
+    }
+
+    pub(super) fn injector(&self) -> &PanicInjector {
+        &self.inner.process.injector
     }
 
     pub(super) fn standstills(&self) -> &Arc<Standstills> {
-        &self.0.standstills
+        &self.inner.standstills
     }
 
     pub(super) fn turns(&self) -> &OnceLock<Arc<Turns>> {
-        &self.0.turns
+        &self.inner.turns
     }
 
     /// Calls `work` with this scope as [`Scope::current`].
@@ -96,7 +187,7 @@ impl Scope {
     /// Returns the name of the node that the scope belongs to, for logs.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.0.name
+        &self.inner.name
     }
 
     /// Returns the scope that spawned the current task, or `None` if the task was spawned without a scope.
@@ -111,50 +202,65 @@ impl Scope {
     }
 
     /// Spawns a task that ends when this scope is killed, at the latest. On a killed scope, the task never runs.
+    /// `name` is `None` for a task that serves a request.
     #[allow(clippy::disallowed_methods, reason = "the scope is the one place that spawns")]
-    pub fn spawn<F>(&self, future: F) -> Task<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        let mut tasks = self.0.tasks.lock();
-        let id = tasks.next;
-        tasks.next += 1;
+    pub(super) fn spawn_task<T: Send + 'static>(
+        &self,
+        name: Option<TaskName>,
+        future: BoxFuture<'static, T>,
+    ) -> Task<T> {
+        let id = {
+            let mut tasks = self.inner.tasks.lock();
+            let id = tasks.next;
+            tasks.next += 1;
+            tasks.alive.insert(id, None);
+            id
+        };
+
+        // Spawn without the lock. A runtime that shuts down drops the future at once, and that takes the lock too.
         let ended = Ended { scope: self.clone(), id };
-        // With a boxed future, the compiler generates the code for a task once per output, not once per future.
-        let handle = tokio::spawn(CURRENT.scope(self.clone(), Pausable { future: Some(Box::pin(future)), ended }));
-        if tasks.killed {
+        let handle = tokio::spawn(CURRENT.scope(self.clone(), ScopedFuture { name, future: Some(future), ended }));
+
+        let is_killed = {
+            let mut tasks = self.inner.tasks.lock();
+            if let Some(abort_handle) = tasks.alive.get_mut(&id) {
+                *abort_handle = Some(handle.abort_handle());
+            }
+            tasks.killed
+        };
+        if is_killed {
             handle.abort();
-        } else {
-            tasks.alive.insert(id, handle.abort_handle());
         }
         Task(handle)
     }
 
-    /// Creates a worker that runs blocking jobs one after another.
+    /// Creates a worker that runs blocking jobs one after another. If a job panics, the scope's owner fails.
     #[must_use]
-    pub fn lane(&self, name: &str) -> Lane {
-        self.0.offload.lane(self, name)
+    pub fn lane(&self, task: TaskName) -> Lane {
+        Lane::new(self, task, self.inner.offload.lane(self, task.as_str()))
     }
 
-    /// Starts a thread for async tasks.
+    /// Starts a thread for async tasks. They have the same owner as the tasks of this scope.
     ///
     /// # Errors
     /// The operating system refuses a thread or a file descriptor.
     pub fn thread(&self, name: &str) -> io::Result<TaskThread> {
-        self.0.offload.thread(self, name)
+        self.inner.offload.thread(self, name)
     }
 
     /// Returns the number of threads that can run at the same time.
     #[must_use]
     pub fn cores(&self) -> usize {
-        self.0.offload.cores()
+        self.inner.offload.cores()
     }
 
     /// Runs blocking `work` concurrently with other work, and waits for its result.
     ///
     /// # Errors
-    /// [`Killed`] if the node was killed, or `work` panicked.
+    /// [`Killed`] if the node was killed.
+    ///
+    /// # Panics
+    /// If `work` panics. The job is a part of the calling task, so it is supervised in the same way.
     pub fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -165,25 +271,27 @@ impl Scope {
     /// Takes boxed work, so that this function is compiled once per result type, not once per caller.
     async fn run_blocking<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> Result<T, Killed> {
         let (result, done) = oneshot::channel();
-        self.0.offload.blocking(
+        self.inner.offload.blocking(
             self,
             Box::new(move || {
-                let outcome = work();
+                let outcome = catch_unwind(AssertUnwindSafe(work));
                 let delivery: Delivery = Box::new(move || {
                     let _ = result.send(outcome);
                 });
                 delivery
             }),
         );
-        done.await.map_err(|_| Killed)
+
+        let outcome = done.await.map_err(|_| Killed)?;
+        Ok(outcome.unwrap_or_else(|payload| resume_unwind(payload)))
     }
 
     /// Ends all tasks of this scope. Tasks spawned later never run, and results of blocking work are dropped.
     pub fn kill(&self) {
         let alive = {
-            let mut tasks = self.0.tasks.lock();
+            let mut tasks = self.inner.tasks.lock();
             tasks.killed = true;
-            Vec::from_iter(tasks.alive.values().cloned())
+            Vec::from_iter(tasks.alive.values().flatten().cloned())
         };
         alive.iter().for_each(AbortHandle::abort);
     }
@@ -198,27 +306,27 @@ impl Scope {
     /// True once [`Scope::kill`] has ended the tasks of this scope.
     #[must_use]
     pub fn is_killed(&self) -> bool {
-        self.0.tasks.lock().killed
+        self.inner.tasks.lock().killed
     }
 
     /// Returns the number of tasks of this scope that have not ended.
     #[must_use]
     pub fn task_count(&self) -> usize {
-        self.0.tasks.lock().alive.len()
+        self.inner.tasks.lock().alive.len()
     }
 
     /// Pauses all tasks, including tasks spawned later, until [`Scope::resume`]. Paused tasks can still be killed.
     /// Blocking jobs on threads and futures run by [`Scope::enter`] continue.
     pub fn pause(&self) {
-        let _tasks = self.0.tasks.lock();
-        self.0.paused.store(true, Ordering::Relaxed);
+        let _tasks = self.inner.tasks.lock();
+        self.inner.paused.store(true, Ordering::Relaxed);
     }
 
     /// Resumes all tasks after [`Scope::pause`].
     pub fn resume(&self) {
         let woken = {
-            let mut tasks = self.0.tasks.lock();
-            self.0.paused.store(false, Ordering::Relaxed);
+            let mut tasks = self.inner.tasks.lock();
+            self.inner.paused.store(false, Ordering::Relaxed);
             std::mem::take(&mut tasks.woken)
         };
         woken.into_values().for_each(Waker::wake);
@@ -227,7 +335,7 @@ impl Scope {
     /// True between [`Scope::pause`] and [`Scope::resume`].
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.0.paused.load(Ordering::Relaxed)
+        self.inner.paused.load(Ordering::Relaxed)
     }
 
     /// Returns true if the scope is paused. The task is then woken when the scope is resumed.
@@ -235,7 +343,7 @@ impl Scope {
         if !self.is_paused() {
             return false;
         }
-        let mut tasks = self.0.tasks.lock();
+        let mut tasks = self.inner.tasks.lock();
         // The scope may have been resumed before the lock was taken.
         let paused = self.is_paused();
         if paused {
@@ -247,7 +355,7 @@ impl Scope {
 
 impl fmt::Debug for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Scope({})", self.0.name)
+        write!(f, "Scope({})", self.inner.name)
     }
 }
 
@@ -260,7 +368,7 @@ struct Ended {
 impl Drop for Ended {
     fn drop(&mut self) {
         let woken = {
-            let mut tasks = self.scope.0.tasks.lock();
+            let mut tasks = self.scope.inner.tasks.lock();
             tasks.alive.remove(&self.id);
             tasks.woken.remove(&self.id)
         };
@@ -270,27 +378,34 @@ impl Drop for Ended {
     }
 }
 
-/// The future of a task, which is not polled while the scope is paused. The future is dropped before the task is
-/// removed from the scope.
-struct Pausable<T> {
+/// The future of a task. It is not polled while the scope is paused, and reports its panic to the scope. The future is
+/// dropped before the task is removed from the scope.
+struct ScopedFuture<T> {
+    name: Option<TaskName>,
     /// Absent only while it is dropped.
     future: Option<BoxFuture<'static, T>>,
     ended: Ended,
 }
 
-impl<T> Future for Pausable<T> {
-    type Output = T;
+impl<T> Future for ScopedFuture<T> {
+    type Output = Result<T, Killed>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let Pausable { future, ended: Ended { scope, id } } = &mut *self;
-        match future.as_mut().filter(|_| !scope.must_wait(*id, cx)) {
-            Some(future) => scope.in_turn(|| future.as_mut().poll(cx)),
-            None => Poll::Pending,
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let ScopedFuture { name, future, ended: Ended { scope, id } } = &mut *self;
+        let Some(future) = future else { return Poll::Pending };
+        if scope.must_wait(*id, cx) {
+            return Poll::Pending;
         }
+
+        // Report a panic within the same turn, so that no other task runs before the owner has failed.
+        scope.in_turn(|| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+            Ok(poll) => poll.map(Ok),
+            Err(payload) => Poll::Ready(Err(scope.report_panic(*name, &*payload))),
+        })
     }
 }
 
-impl<T> Drop for Pausable<T> {
+impl<T> Drop for ScopedFuture<T> {
     fn drop(&mut self) {
         self.ended.scope.in_turn(|| self.future = None);
     }
@@ -298,7 +413,7 @@ impl<T> Drop for Pausable<T> {
 
 /// A handle to a running task. Dropping the handle leaves the task running.
 #[derive(Debug)]
-pub struct Task<T>(JoinHandle<T>);
+pub struct Task<T>(JoinHandle<Result<T, Killed>>);
 
 impl<T> Task<T> {
     /// Ends the task at its next `.await`.
@@ -313,7 +428,6 @@ impl<T> Task<T> {
     }
 
     /// Returns a handle that ends the task when the handle is dropped.
-    #[must_use]
     pub fn owned(self) -> OwnedTask<T> {
         OwnedTask(self)
     }
@@ -323,12 +437,13 @@ impl<T> Future for Task<T> {
     type Output = Result<T, Killed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map_err(|_| Killed)
+        Pin::new(&mut self.0).poll(cx).map(|joined| joined.unwrap_or(Err(Killed)))
     }
 }
 
 /// A handle to a running task. Dropping the handle ends the task.
 #[derive(Debug)]
+#[must_use = "dropping the handle ends the task"]
 pub struct OwnedTask<T>(Task<T>);
 
 impl<T> Future for OwnedTask<T> {
@@ -342,37 +457,5 @@ impl<T> Future for OwnedTask<T> {
 impl<T> Drop for OwnedTask<T> {
     fn drop(&mut self) {
         self.0.abort();
-    }
-}
-
-/// A timer on tokio's clock for quinn, the QUIC library.
-#[derive(Debug)]
-struct ScopeTimer(Pin<Box<tokio::time::Sleep>>);
-
-impl quinn::AsyncTimer for ScopeTimer {
-    fn reset(mut self: Pin<&mut Self>, deadline: std::time::Instant) {
-        self.0.as_mut().reset(deadline.into());
-    }
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Future::poll(self.0.as_mut(), cx)
-    }
-}
-
-impl quinn::Runtime for Scope {
-    fn new_timer(&self, deadline: std::time::Instant) -> Pin<Box<dyn quinn::AsyncTimer>> {
-        Box::pin(ScopeTimer(Box::pin(tokio::time::sleep_until(deadline.into()))))
-    }
-
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        Scope::spawn(self, future);
-    }
-
-    fn wrap_udp_socket(&self, _: std::net::UdpSocket) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        Err(io::Error::other("the world's network creates the sockets"))
-    }
-
-    fn now(&self) -> std::time::Instant {
-        tokio::time::Instant::now().into_std()
     }
 }

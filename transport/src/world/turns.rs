@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::ReentrantMutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use tokio::runtime::Handle;
 
 /// Held while a task of the scope runs. The lock is reentrant, because a task can drop another task.
@@ -43,13 +43,13 @@ impl Scope {
 }
 
 impl TaskStarter {
-    /// Starts a task. It may run on the calling thread until it first waits.
+    /// Starts a task that serves a request. It may run on the calling thread until it first waits.
     pub fn start(&self, mut task: BoxFuture<'static, ()>) {
         let _runtime = self.runtime.enter();
         let Some(_turn) = self.turns.0.try_lock().filter(|_| self.unstarted.value() == 0 && !self.scope.is_killed())
         else {
             let unstarted = self.unstarted.enter();
-            self.scope.spawn(async move {
+            self.scope.spawn_request(async move {
                 drop(unstarted);
                 task.await;
             });
@@ -57,10 +57,13 @@ impl TaskStarter {
         };
         // A task that waits is polled again with its own waker. A panic ends only the task, as in the runtime.
         let poll = || self.scope.as_current(|| task.as_mut().poll(&mut Context::from_waker(Waker::noop())));
-        if catch_unwind(AssertUnwindSafe(poll)).is_ok_and(|poll| poll.is_pending()) {
-            self.scope.spawn(task);
-        } else {
-            drop(task);
+        match catch_unwind(AssertUnwindSafe(poll)) {
+            Ok(Poll::Pending) => drop(self.scope.spawn_request(task)),
+            Ok(Poll::Ready(())) => drop(task),
+            Err(payload) => {
+                self.scope.report_panic(None, &*payload);
+                drop(task);
+            }
         }
     }
 }

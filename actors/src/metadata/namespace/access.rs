@@ -80,7 +80,7 @@ impl NamespaceServer {
         }
         // Write in a separate task. Otherwise a caller could avoid the events with a short deadline.
         let (raft, events, client) = (self.raft.clone(), self.events.clone(), client.clone());
-        let task = self.scope.spawn(async move {
+        let task = self.scope.spawn_request(async move {
             let (asked, caller) = (proposal.clone(), client.clone());
             let pending = raft.read(move |view| asked.pending_events(view, &caller)).await?;
             let outcome = raft.write_proposal(&client, proposal).await?;

@@ -37,7 +37,7 @@ impl NamespaceServer {
         recorded.insert(name.clone(), Instant::now());
         drop(recorded);
         let (raft, times) = (self.raft.clone(), self.old_clients.clone());
-        self.scope.spawn(async move {
+        self.scope.spawn_request(async move {
             if raft.write(RecordOldClient { name: name.clone() }).await.is_err() {
                 times.0.lock().remove(&name);
             }

@@ -20,6 +20,7 @@ use dfs_core::wire::metadata::{FreeingWait, StorageLoad};
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -222,7 +223,7 @@ impl FreedSpace {
     }
 
     /// Frees space until the returned future is dropped. Call this when this node becomes the leader.
-    pub async fn reclaim(self, raft: RaftHandle) {
+    pub async fn reclaim(self, raft: RaftHandle) -> Infallible {
         *self.progress.lock() = Progress::default();
         let leads_since = Instant::now();
         let mut uploads_checked: Option<Instant> = None;

@@ -1,5 +1,6 @@
 //! Keeps the newest position of the metadata that a leader has given to this node, and saves it in the background.
 
+use dfs_core::task::TaskName;
 use dfs_core::token::SignedPosition;
 use dfs_engine::chunk_store::{ChunkStore, StoreError};
 use dfs_transport::world::{OwnedTask, Scope};
@@ -18,7 +19,10 @@ impl KnownPosition {
     /// The chunk store is stopping or has failed.
     pub async fn resume(scope: &Scope, store: ChunkStore) -> Result<KnownPosition, StoreError> {
         let (newest, changes) = watch::channel(store.log_position().await?);
-        Ok(KnownPosition { newest, _saving: scope.spawn(save(store, changes)).owned() })
+        Ok(KnownPosition {
+            newest,
+            _saving: scope.spawn_transient(TaskName::LogPosition, save(store, changes)).owned(),
+        })
     }
 
     /// Returns the newest position, or `None` if no leader has given one to this node.

@@ -3,6 +3,7 @@
 
 use crate::storage::storage_node::{StorageNode, destination};
 use dfs_core::id::NodeId;
+use dfs_core::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::exchange::CallError;
@@ -10,6 +11,7 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::peers::ConnectionClass;
 use dfs_transport::world::OwnedTask;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -37,8 +39,9 @@ impl Probes {
         for peer in peers {
             self.0.entry(peer.node).or_insert_with(|| {
                 let failures = Arc::default();
-                let task = node.scope.spawn(probe(node.clone(), *peer, Arc::clone(&failures)));
-                Probe { peer: *peer, failures, _task: task.owned() }
+                let task =
+                    node.scope.spawn_permanent(TaskName::PeerProbe, probe(node.clone(), *peer, Arc::clone(&failures)));
+                Probe { peer: *peer, failures, _task: task }
             });
         }
     }
@@ -49,7 +52,7 @@ impl Probes {
     }
 }
 
-async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) {
+async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) -> Infallible {
     loop {
         sleep(node.entropy.jitter(INTERVAL)).await;
         let reply = node

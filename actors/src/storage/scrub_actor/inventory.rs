@@ -16,6 +16,7 @@ use dfs_core::wire::membership::{
 use dfs_engine::chunk_store::{DeletedRecords, RecordKey, StoreError, StoredChunk};
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -80,7 +81,7 @@ struct Inventory<'a> {
 impl ScrubArguments {
     /// Takes an inventory after the start of the node, and then daily. If there was something to report, the next one follows
     /// sooner, because the leader may then find surplus copies.
-    pub(super) async fn take_inventories(self) {
+    pub(super) async fn take_inventories(self) -> Infallible {
         let mut pause = FIRST_INVENTORY;
         loop {
             self.delete_surplus_until(Instant::now() + self.node.entropy.jitter(pause)).await;
@@ -88,7 +89,6 @@ impl ScrubArguments {
                 Ok(Left::Nothing) => INVENTORY_INTERVAL,
                 Ok(Left::ReadBacks) => READ_BACK_PAUSE,
                 Ok(Left::Something) => (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL),
-                Err(_) if self.node.store.is_failed() => return,
                 Err(error) => {
                     tracing::debug!(%error, "the inventory was not completed; trying again later");
                     FIRST_INVENTORY

@@ -5,6 +5,7 @@ use super::inventory::{InventoryError, REQUEST_WITHIN, key};
 use dfs_core::limit::INVENTORY_PAGE_MAX;
 use dfs_core::wire::membership::{CheckWrites, InventoryRecord};
 use dfs_transport::leader::MetadataLeader;
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -13,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 impl ScrubArguments {
     /// Asks the metadata leader about the recent writes, round after round.
-    pub(super) async fn check_recent_writes(self) {
+    pub(super) async fn check_recent_writes(self) -> Infallible {
         let leader = self.leader();
         loop {
             sleep(INTERVAL).await;

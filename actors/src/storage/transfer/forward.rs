@@ -84,7 +84,7 @@ impl Forward {
         let (sender, pieces) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
         let (sending_node, room_of_task) = (node.clone(), room.clone());
-        let task = node.scope.spawn(async move {
+        let task = node.scope.spawn_request(async move {
             let sent = if chunk.is_eager {
                 send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {

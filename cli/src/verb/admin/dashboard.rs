@@ -55,7 +55,8 @@ impl DashboardArgs {
                     }
                     Ok(())
                 };
-                tokio::try_join!(announce, dashboard.serve(listener)).map(drop)
+                let serve = async { Ok(dashboard.serve(&world.scope, listener).await) };
+                tokio::try_join!(announce, serve).map(drop)
             },
         )
     }

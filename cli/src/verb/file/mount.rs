@@ -15,11 +15,13 @@ use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
 use dfs_client::{ClientSettings, FileName, World};
+use dfs_core::task::TaskName;
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
 use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountPoint, MountSettings};
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -28,6 +30,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tracing_subscriber::prelude::*;
 
@@ -108,6 +111,13 @@ pub struct MountArgs {
     /// This is the process in the background. It prints a line when the mount is ready
     #[arg(long, hide = true)]
     detached: bool,
+    /// For tests: make this background task panic at each SIGUSR1
+    #[arg(long, hide = true, value_parser = parse_task)]
+    panic_on_signal: Option<TaskName>,
+}
+
+fn parse_task(text: &str) -> Result<TaskName, &'static str> {
+    TaskName::ALL.iter().copied().find(|task| task.as_str() == text).ok_or("no task has this name")
 }
 
 fn parse_cache_size(text: &str) -> Result<usize, String> {
@@ -151,11 +161,13 @@ impl MountArgs {
         let limit = rustix::process::getrlimit(Resource::Nofile);
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
         let log = tracing_subscriber::fmt()
-            .with_env_filter("dfs_mount=info,dfs_transport::renewal=info")
+            .with_env_filter("dfs_mount=info,dfs_transport::renewal=info,dfs_transport::world=warn")
             .with_ansi(false)
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
-        runtime::run(async |world| self.serve(&world).await)
+
+        // The mount owns its tasks and those of its client, so that it can store its files after one of them has failed.
+        runtime::run(async |world| self.serve(&world.with_scope(world.scope.with_new_owner())).await)
     }
 
     async fn serve(&self, world: &World) -> Result<(), Failure> {
@@ -208,10 +220,12 @@ impl MountArgs {
                 sleep(START_PAUSE).await;
             }
         };
-        let mut mount = tokio::select! {
+        let mount = tokio::select! {
             mount = start => mount?,
+            failure = world.scope.failed() => return Err(self.explain(MountError::Failed(failure))),
             () = interrupt.received() => return Err(Failure::interrupted()),
         };
+        let panics = inject_panics(world, self.panic_on_signal);
         if hides_files {
             note(format_args!("the files in {} are hidden until it is unmounted", self.directory.display()));
         }
@@ -221,7 +235,8 @@ impl MountArgs {
             None => note(format_args!("mounted on {}; Ctrl-C unmounts", self.directory.display())),
         }
         tokio::select! {
-            () = mount.unmounted() => {}
+            () = mount.ended() => {}
+            never = panics => match never {},
             () = interrupt.received() => {}
         }
         waiting_for(&mount.status()).inspect(|waiting| note(format_args!("{waiting}; Ctrl-C gives up")));
@@ -261,8 +276,25 @@ impl MountArgs {
                 Failure::new(FailureKind::Refused, format_args!("cannot mount: {}", plain(&cause)))
                     .hint("mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)")
             }
+            MountError::Failed(_) => Failure::new(FailureKind::Other, error)
+                .hint("mount the directory again; the log names the files whose changes are lost"),
             MountError::NotStored { .. } => Failure::new(FailureKind::Unavailable, error),
         }
+    }
+}
+
+/// Listens for SIGUSR1 if there is a `task`. The returned future makes the task panic at each signal.
+fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = Infallible> {
+    let signals = task.and_then(|_| signal(SignalKind::user_defined1()).ok());
+
+    async move {
+        if let Some((task, mut signals)) = task.zip(signals) {
+            while signals.recv().await.is_some() {
+                world.scope.inject_panic(task, 0);
+                note(format_args!("injected a panic into {task}"));
+            }
+        }
+        std::future::pending().await
     }
 }
 

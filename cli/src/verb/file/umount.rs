@@ -43,13 +43,29 @@ impl UmountArgs {
         runtime::run_interruptible(async |_| {
             let mut said = String::new();
             let process = loop {
-                let status = match mount.status() {
-                    Ok(Some(status)) => status,
-                    Ok(None) => return mount.unmount(true).map_err(failed),
+                let waiting = match mount.status() {
+                    Ok(Some(status)) => match waiting_for(&status) {
+                        Some(waiting) => waiting,
+                        None => break Process::with_pid(status.process),
+                    },
+                    Ok(None) if said.is_empty() => {
+                        note("the mount's process had died; changes that it had not stored are lost");
+                        return mount.unmount(true).map_err(failed);
+                    }
+                    Ok(None) => {
+                        mount.unmount(true).map_err(failed)?;
+                        return Err(Failure::new(
+                            FailureKind::Other,
+                            "the mount's process died, and changes may be lost",
+                        )
+                        .hint("see the mount's log"));
+                    }
+                    Err(error) if MountPoint::is_failing(&error) => {
+                        "the mount failed; waiting until it exits".to_owned()
+                    }
                     // Root cannot look into the mount of another user, but can unmount it.
                     Err(_) => break None,
                 };
-                let Some(waiting) = waiting_for(&status) else { break Process::with_pid(status.process) };
                 if waiting != said {
                     note(&waiting);
                     said = waiting;

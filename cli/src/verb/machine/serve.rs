@@ -5,9 +5,11 @@ use crate::command::runtime;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_machine::interrupt::Interrupt;
+use dfs_machine::node::background::report_repeats;
 use dfs_machine::serve::{prepare, serve};
 use dfs_nodes::logging;
 use dfs_nodes::settings::{LogFilter, LogFormat};
+use std::sync::Arc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,7 +42,7 @@ impl ServeArgs {
             runtime::avoid_huge_pages();
             return runtime::run(async |world| {
                 let repeats = logging::start(format!("mirror-{root}"), &LogFilter::default(), LogFormat::Text, None)?;
-                let _reporting = world.scope.spawn(repeats.report()).owned();
+                let _reporting = report_repeats(&world.scope, repeats);
                 let mut interrupt = Interrupt::listen()?;
                 tokio::select! {
                     ended = dfs_machine::mirror::run(&world, &directory, dfs_client::InodeId(root)) => ended,
@@ -50,9 +52,9 @@ impl ServeArgs {
         }
         runtime::run(async |world| {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
-            let _reporting = world.scope.spawn(repeats.report()).owned();
+            let _reporting = report_repeats(&world.scope, repeats);
             let mut interrupt = Interrupt::listen()?;
-            serve(&world, &directory, file, async || interrupt.received().await).await
+            serve(&world, &directory, file, Arc::default(), async || interrupt.received().await).await
         })
     }
 }

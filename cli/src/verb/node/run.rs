@@ -11,6 +11,7 @@ use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_machine::directory::MachineDirectory;
 use dfs_machine::node as daemon;
+use dfs_machine::node::background::report_repeats;
 use dfs_machine::node::environment::load_settings;
 use dfs_machine::node::{ServiceDisk, gateway};
 use dfs_nodes::settings::{GatewaySettings, Members, NodeSettings, SettingsError, Sources};
@@ -86,7 +87,7 @@ impl NodeArgs {
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
         let threads = if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
-        let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats.report());
+        let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats);
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
             // Name the node in the error: the nodes of a service share one log, except in a local cluster.
             Some(ServiceDisk { label, path, home: None, .. }) => {
@@ -135,7 +136,7 @@ impl NodeArgs {
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
         let repeats = logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
         runtime::run(async |world| {
-            let _reporting = world.scope.spawn(repeats.report()).owned();
+            let _reporting = report_repeats(&world.scope, repeats);
             gateway::run(&world, &settings, lock).await
         })
     }

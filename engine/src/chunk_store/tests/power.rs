@@ -30,7 +30,7 @@ async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] 
         }
         let tasks = [first, first + 1, first + 2].map(|number| {
             let store = store.clone();
-            world.scope.spawn(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
+            world.scope.spawn_request(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
         });
         let stored = store.stored.clone();
         let _ = store.lanes.flushes.run(move || stored.save_checkpoint()).await;

@@ -7,6 +7,7 @@
 use super::{RaftNetwork, rpc_error};
 use crate::raft::types::{MemberId, TypeConfig};
 use crate::raft::wire::{Append, AppendAnswer};
+use dfs_core::task::TaskName;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use dfs_transport::world::OwnedTask;
@@ -50,7 +51,8 @@ where
     let opened = network.peers.open(to, ConnectionClass::Control, &opening, Instant::now() + OPEN_WAIT).await;
     let (send, receive) = opened.map_err(|error| rpc_error(&error))?.into_split();
     let (under_way, awaited) = mpsc::channel(PIPELINE_DEPTH);
-    let sender = network.scope.spawn(send_all(member, requests, send, under_way)).owned();
+    let sender =
+        network.scope.spawn_transient(TaskName::RaftAppends, send_all(member, requests, send, under_way)).owned();
     let answers = ResponseReceiver { receive, awaited, _sender: sender };
     Ok(Box::pin(stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;

@@ -9,6 +9,7 @@ use crate::raft::snapshot::{SnapshotFile, SnapshotWriter};
 use crate::raft::{DIRECTORY, StateView, open_directory};
 use dfs_core::checksum::crc32c;
 use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::task::TaskName;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use std::io::{self, IoSlice};
@@ -46,7 +47,7 @@ impl StateMachine {
         stores: Arc<dyn KeyValueStores>,
         levels: LevelRange,
     ) -> io::Result<StateMachine> {
-        let lane = scope.lane("raft-apply");
+        let lane = scope.lane(TaskName::RaftApply);
         let (scope, own_lane) = (scope.clone(), lane.clone());
         let opening = lane.run(move || -> io::Result<StateMachine> {
             let level = Arc::new(DirectoryLevel::open(disk.clone(), levels)?);

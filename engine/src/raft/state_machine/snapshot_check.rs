@@ -6,6 +6,7 @@
 
 use super::{SNAPSHOT, StateMachine};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -56,7 +57,7 @@ impl StateMachine {
     }
 
     /// Checks the snapshot file regularly and on request, and replaces it if it is damaged. Never returns.
-    pub(in crate::raft) async fn watch_snapshot(&self) {
+    pub(in crate::raft) async fn watch_snapshot(&self) -> Infallible {
         loop {
             // The check also runs without a request.
             let _ = timeout(CHECK_INTERVAL, self.0.requests.check.notified()).await;

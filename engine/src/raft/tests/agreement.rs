@@ -87,7 +87,7 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
         if let Some(leader) = cluster.nodes.values().find(|other| other.raft.is_leader()) {
             let raft = leader.raft.local.raft();
             if leader.raft.local.member() != member {
-                leader.world.scope.spawn(async move { drop(raft.trigger().transfer_leader(member).await) });
+                leader.world.scope.spawn_request(async move { drop(raft.trigger().transfer_leader(member).await) });
             }
         }
         cluster.nodes[&node].raft.is_leader()

@@ -4,6 +4,7 @@ use super::*;
 use crate::raft::types::MemberId;
 use crate::raft::wire::ShowTerm;
 use dfs_core::limit::METADATA_SCANS_MAX;
+use dfs_core::task::TaskName;
 use std::sync::atomic::AtomicU64;
 
 /// Returns the leader after its first read, and the other nodes.
@@ -28,7 +29,7 @@ impl Dispatch for Voter {
     fn dispatch(&self, inbound: InboundRequest) {
         if inbound.decode::<ShowTerm>().is_ok() {
             let term = self.1.load(Ordering::SeqCst);
-            self.0.scope.spawn(async move { inbound.exchange.reply(&term).await });
+            self.0.scope.spawn_request(async move { inbound.exchange.reply(&term).await });
         }
     }
 }
@@ -43,7 +44,7 @@ async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
     for other in others {
         let address = cluster.kill(other).await;
         let endpoint = cluster.endpoint(&world, Role::Metadata, &other.to_string(), address);
-        endpoint.serve(Arc::new(Voter(world.clone(), theirs.clone())));
+        world.scope.spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Voter(world.clone(), theirs.clone()))));
         endpoints.push(endpoint);
     }
     within(async {

@@ -10,7 +10,7 @@ use crate::verdict::AnyError;
 use dfs_client::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};
-use dfs_mount::{AttributeRequest, Attributes, Caller, Errno, InodeNumber, KernelCache, LockRequest};
+use dfs_mount::{AttributeRequest, Attributes, Caller, Errno, FileSystem, InodeNumber, KernelCache, LockRequest};
 use std::cell::Cell;
 use std::fmt::{Debug, Display};
 use std::ops::Range;
@@ -90,6 +90,10 @@ impl<'w> Program<'w> {
     /// Sets the user who owns the files that this process creates.
     pub fn set_user(&mut self, user: u32) {
         self.kernel.creator = FileOwner { user, group: user };
+    }
+
+    pub fn files(&self) -> &FileSystem {
+        self.kernel.files()
     }
 
     pub fn machine(&self) -> CheckedUser<'w> {

@@ -1,0 +1,219 @@
+//! The list of all background tasks and worker threads.
+//!
+//! A background task cannot be spawned without a name from this list. The names appear in the log, in `status` and in
+//! the metrics. The simulator walks the list, and makes each task panic. Tasks that serve one request have no name.
+
+use std::fmt;
+
+/// Defines [`TaskName`] from a table.
+macro_rules! task_names {
+    ($($(#[$doc:meta])+ $variant:ident = $name:literal,)+) => {
+        /// The name of a background task or worker thread.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum TaskName {
+            $($(#[$doc])+ $variant,)+
+        }
+
+        impl TaskName {
+            /// All names.
+            pub const ALL: &[TaskName] = &[$(TaskName::$variant),+];
+
+            /// Returns the name as operators see it, such as `repair-scan`.
+            #[must_use]
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(TaskName::$variant => $name,)+
+                }
+            }
+        }
+    };
+}
+
+task_names! {
+    // In every process that talks to a cluster.
+
+    /// Receives the packets of a UDP socket, and passes them to their connections.
+    QuicEndpoint = "quic-endpoint",
+    /// Sends a batch of packets that was held back.
+    PacketFlush = "packet-flush",
+    /// Maintains the connection for large packets to one peer.
+    LargePackets = "large-packets",
+    /// Closes a connection once it is unused.
+    IdleConnection = "idle-connection",
+    /// Looks up the host names of the metadata nodes.
+    NameLookup = "name-lookup",
+    /// Measures the time in which the process could not run.
+    StallDetector = "stall-detector",
+    /// Closes the connections whose certificates expire.
+    CertificateExpiry = "certificate-expiry",
+    /// Reloads the process's certificate when its files change.
+    CertificateReload = "certificate-reload",
+    /// Renews a client's certificate, and saves the addresses of the metadata nodes.
+    ClientUpkeep = "client-upkeep",
+    /// The thread of a further async runtime.
+    RuntimeThread = "runtime-thread",
+
+    // In servers.
+
+    /// Stops an actor when one of its tasks fails, or waits until its restart is due.
+    ActorLink = "actor-link",
+    /// Accepts QUIC connections.
+    Listener = "listener",
+    /// Accepts connections from Prometheus.
+    MetricsListener = "metrics-listener",
+    /// Renews a node's certificate.
+    CertificateRenewal = "certificate-renewal",
+    /// Logs how often suppressed log lines were repeated.
+    LogRepeats = "log-repeats",
+    /// Receives the faults that `dfs-cli chaos` injects.
+    ChaosFaults = "chaos-faults",
+    /// The thread that ends a node whose runtime hangs.
+    Watchdog = "watchdog",
+
+    // In metadata nodes.
+
+    /// Any task of the Raft library.
+    RaftLibrary = "raft-library",
+    /// The thread that writes the Raft log.
+    RaftLog = "raft-log",
+    /// The thread that applies log entries.
+    RaftApply = "raft-apply",
+    /// Publishes the leader, the term and the members to the rest of the node.
+    RaftState = "raft-state",
+    /// Starts elections.
+    RaftElections = "raft-elections",
+    /// Sends log entries to one follower.
+    RaftAppends = "raft-appends",
+    /// Maintains the list of members, and checks this member's disk.
+    RaftMembers = "raft-members",
+    /// Waits until this node can no longer take part in Raft.
+    RaftHealth = "raft-health",
+    /// Passes the id of the cluster to the endpoint.
+    ClusterId = "cluster-id",
+    /// Writes the cluster time to the log.
+    ClusterTime = "cluster-time",
+    /// Passes the revocation list to the endpoint.
+    Revocations = "revocations",
+    /// Registers this node's key with the leader.
+    KeyRegistration = "key-registration",
+    /// Reads the groups of chunks that need repair.
+    RepairScan = "repair-scan",
+    /// Records the progress of erasure coding.
+    CodingProgress = "coding-progress",
+    /// Notices when this node gains or loses the leadership.
+    Leadership = "leadership",
+    /// Triggers the regular health check of the storage nodes.
+    NodeHealth = "node-health",
+    /// Frees the space of deleted files.
+    SpaceReclaim = "space-reclaim",
+    /// Writes events to the log.
+    EventLog = "event-log",
+    /// Starts to drain a disk that has too many errors.
+    AutomaticDrain = "automatic-drain",
+    /// Ends the sessions that clients no longer renew.
+    SessionExpiry = "session-expiry",
+    /// Applies the lifecycle rules of buckets.
+    Lifecycle = "lifecycle",
+    /// Takes and deletes scheduled snapshots.
+    SnapshotSchedules = "snapshot-schedules",
+
+    // In storage nodes.
+
+    /// The thread that writes chunks.
+    ChunkWrites = "chunk-writes",
+    /// The thread that makes chunks durable.
+    ChunkFlushes = "chunk-flushes",
+    /// Measures the free space, and saves checkpoints of the chunk index.
+    Housekeeping = "housekeeping",
+    /// Moves chunks out of segments that are mostly unused.
+    Compaction = "compaction",
+    /// Notices a disk that hangs.
+    HangDetector = "hang-detector",
+    /// Waits until the disk fails.
+    StoreHealth = "store-health",
+    /// Makes one missing replica.
+    Replication = "replication",
+    /// Wakes the replicator when its next pause ends.
+    ReplicationTimer = "replication-timer",
+    /// Fetches and stores a backup of the metadata.
+    BackupFetch = "backup-fetch",
+    /// Verifies a stored backup of the metadata.
+    BackupCheck = "backup-check",
+    /// Reads all chunks to find damage.
+    Scrub = "scrub",
+    /// Compares the disk with the metadata.
+    Inventory = "inventory",
+    /// Asks the leader whether recently written chunks are still needed.
+    RecentWrites = "recent-writes",
+    /// Sends heartbeats to the leader.
+    Heartbeats = "heartbeats",
+    /// Saves the newest position of the metadata that a leader has reported.
+    LogPosition = "log-position",
+    /// Checks whether another storage node responds.
+    PeerProbe = "peer-probe",
+
+    // In S3 gateways.
+
+    /// Accepts the connections of S3 clients on one thread.
+    S3Listener = "s3-listener",
+    /// Reloads the certificate for HTTPS.
+    HttpsReload = "https-reload",
+
+    // In mounts.
+
+    /// The thread that reads the kernel's requests.
+    Fuse = "fuse",
+    /// The thread that moves written bytes between memory and the local disk.
+    Spill = "spill",
+    /// Renews the mount's session.
+    SessionRenewal = "session-renewal",
+    /// Sends the changes of locks that the cluster has not confirmed.
+    ClaimRetry = "claim-retry",
+    /// Holds the open files that have lost their last name.
+    OpenFileCheck = "open-file-check",
+    /// Asks whether other machines have changed the files that the kernel has cached.
+    CachedFileCheck = "cached-file-check",
+    /// Makes the kernel drop outdated pages.
+    PageInvalidation = "page-invalidation",
+    /// Frees the memory of the mount's caches.
+    CacheTrim = "cache-trim",
+    /// Starts the stores that are due.
+    WriteBack = "write-back",
+    /// Merges the extents of files.
+    FileMerges = "file-merges",
+    /// Uploads and commits the changes of one file.
+    FileStore = "file-store",
+    /// Uploads one file while a program writes it.
+    StreamUpload = "stream-upload",
+    /// Releases the handle and the locks of a closed file.
+    FileRelease = "file-release",
+    /// Stores all files before the mount exits.
+    FinalStore = "final-store",
+
+    // In the service of a machine, in mirrors, and in the driver for Kubernetes.
+
+    /// Follows the changes of `machine.toml` and of the list of mirrors.
+    MachineFile = "machine-file",
+    /// Reports the machine to the leader, and saves the addresses of the metadata nodes.
+    ClusterLink = "cluster-link",
+    /// Sends the service's status and keep-alives to systemd.
+    ServiceStatus = "service-status",
+    /// Starts the process of one node or mirror, and waits until it exits.
+    ChildProcess = "child-process",
+    /// Runs the rounds and the verifications of a mirror.
+    MirrorRunner = "mirror-runner",
+    /// Accepts gRPC connections.
+    CsiListener = "csi-listener",
+    /// Warns if the driver's Secret is wrong or expires soon.
+    SecretCheck = "secret-check",
+    /// Reads the kernel's table of mounts.
+    MountTable = "mount-table",
+    /// Mounts one volume, and waits until its mount process exits.
+    VolumeMount = "volume-mount",
+}
+
+impl fmt::Display for TaskName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}

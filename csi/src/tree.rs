@@ -1,0 +1,77 @@
+//! The supervision trees of the driver's three processes.
+//!
+//! ```text
+//! csi-node            csi-controller       csi-mounter
+//! └── csi-listener    ├── csi-listener     ├── csi-listener
+//!                     └── secret-check     ├── secret-check
+//!                                          ├── mount-table
+//!                                          └── one for each staged volume
+//! ```
+//!
+//! All are one for one. The mounts end with the mounter's container. So every child has a back-off, and none can make
+//! its supervisor give up.
+
+use crate::grpc::Server;
+use crate::mounter::{Mounter, StagedVolume};
+use crate::secret::Secret;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::backoff::Backoff;
+use dfs_core::task::TaskName;
+use dfs_supervision::supervisor::{Child, DynamicChildren, Intensity, Strategy, Supervisor, Tree, TreeStatus};
+use dfs_transport::world::World;
+use std::sync::Arc;
+
+/// The pause before an actor starts again, and with it a mount.
+const RESTART_BACKOFF: Backoff = Backoff::new(250, 30_000);
+
+pub(crate) fn node_plugin(world: &World, server: Server) -> Tree {
+    tree("csi-node", world, [listener(server)])
+}
+
+pub(crate) fn controller(secret: &Arc<Secret>, server: Server) -> Tree {
+    tree("csi-controller", &secret.world, [listener(server), secret_check(secret.clone())])
+}
+
+/// Returns the mounter's tree, with the volumes that are staged already.
+pub(crate) fn mounter(mounter: &Arc<Mounter>, server: Server) -> Tree {
+    let children = [listener(server), secret_check(mounter.secret.clone()), mount_table(mounter.clone())];
+    let mut tree = tree("csi-mounter", &mounter.secret.world, children);
+
+    tree.children.extend(mounter.staged_volumes().into_iter().map(|volume| volume_actor(mounter.clone(), volume)));
+    tree
+}
+
+/// Returns the actor of a staged volume. Its name is the source of the volume's mounts.
+pub(crate) fn volume_actor(mounter: Arc<Mounter>, volume: Arc<StagedVolume>) -> Child {
+    let name = volume.staging.source.clone();
+    let entropy = mounter.secret.world.entropy.clone();
+
+    Child::task(&name, TaskName::VolumeMount, move |_| mounter.clone().run_volume(volume.clone()))
+        .with_backoff(RESTART_BACKOFF, &entropy)
+}
+
+/// Runs a tree until the future is dropped. Returns only if the supervisor itself fails.
+pub(crate) async fn run(world: &World, tree: Tree, status: Arc<TreeStatus>, dynamic: &DynamicChildren) -> Failure {
+    let reason = match Supervisor::start_dynamic(&world.scope, tree, status, dynamic).await {
+        Ok(supervisor) => supervisor.gave_up().await,
+        Err(reason) => reason,
+    };
+    Failure::new(FailureKind::Other, reason)
+}
+
+fn tree(name: &'static str, world: &World, children: impl IntoIterator<Item = Child>) -> Tree {
+    let children = children.into_iter().map(|child| child.with_backoff(RESTART_BACKOFF, &world.entropy)).collect();
+    Tree { name, strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }
+}
+
+fn listener(server: Server) -> Child {
+    Child::task("csi-listener", TaskName::CsiListener, move |scope| server.clone().accept(scope))
+}
+
+fn secret_check(secret: Arc<Secret>) -> Child {
+    Child::task("secret-check", TaskName::SecretCheck, move |_| secret.clone().watch())
+}
+
+fn mount_table(mounter: Arc<Mounter>) -> Child {
+    Child::task("mount-table", TaskName::MountTable, move |_| mounter.clone().publish_mount_tables())
+}

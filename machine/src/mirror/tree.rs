@@ -1,0 +1,113 @@
+//! The supervision tree of a mirror's process.
+//!
+//! ```text
+//! mirror              one for one
+//! └── mirror-runner   runs the rounds and the verifications, and owns the clients of both sites
+//! ```
+//!
+//! A round can be abandoned at any point, so a restart is always safe. The supervisor never gives up: only this process
+//! knows why its runner failed, and the next runner reports that to the leader for `status`.
+
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits};
+use dfs_core::backoff::Backoff;
+use dfs_core::id::KeyId;
+use dfs_core::limit::MIRROR_SILENCE_MS;
+use dfs_core::task::TaskName;
+use dfs_core::wire::metadata::MirrorFailure;
+use dfs_supervision::supervisor::{Child, Intensity, Strategy, Supervisor, Tree, TreeStatus};
+use dfs_transport::world::{Scope, World};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The pause before the runner starts again. It ends before the leader forgets the last report.
+const RUNNER_BACKOFF: Backoff = Backoff::new(500, MIRROR_SILENCE_MS / 2);
+
+/// Creates a client of one site.
+pub type Connector = Box<dyn Fn(&World, ClientSettings) -> Result<Client, ClientError> + Send + Sync>;
+
+/// A mirror whose runner is restarted when it fails.
+pub struct SupervisedMirror {
+    /// The target directory.
+    pub root: InodeId,
+    /// The name of this machine.
+    pub host: String,
+    /// Creates a client of the source.
+    pub connect_source: Connector,
+    /// Creates a client of the target.
+    pub connect_target: Connector,
+    /// What a round may keep in memory.
+    pub limits: RoundLimits,
+    /// The time between two verifications, if it is not the usual one.
+    pub verification_interval: Option<Duration>,
+}
+
+/// What outlives the restarts of the runner.
+struct MirrorState {
+    mirror: SupervisedMirror,
+    world: World,
+    runner_id: u64,
+    actors: Arc<TreeStatus>,
+    /// Ends the tree with the key that was revoked.
+    exit: mpsc::Sender<KeyId>,
+}
+
+impl SupervisedMirror {
+    /// Runs the mirror until its key for the target is revoked, and returns that key. The future can be dropped at any
+    /// time.
+    pub async fn run(self, world: &World) -> Result<KeyId, Failure> {
+        let actors = Arc::new(TreeStatus::default());
+        let (exit, mut exits) = mpsc::channel(1);
+        let runner_id = world.entropy.number();
+        let state =
+            Arc::new(MirrorState { mirror: self, world: world.clone(), runner_id, actors: actors.clone(), exit });
+
+        let runner = Child::task("mirror-runner", TaskName::MirrorRunner, move |scope| state.clone().run(scope));
+        let children = vec![runner.with_backoff(RUNNER_BACKOFF, &world.entropy)];
+        let tree = Tree { name: "mirror", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children };
+
+        let failure = |reason| Failure::new(FailureKind::Other, reason);
+        let supervisor = Supervisor::start(&world.scope, tree, actors).await.map_err(failure)?;
+        tokio::select! {
+            biased;
+            Some(key) = exits.recv() => Ok(key),
+            reason = supervisor.gave_up() => Err(failure(reason)),
+        }
+    }
+}
+
+impl MirrorState {
+    /// Runs one runner. Returns only if it cannot create its client.
+    async fn run(self: Arc<Self>, scope: Scope) -> ClientError {
+        let mirror = &self.mirror;
+        let world = self.world.with_scope(scope);
+        let connect_source = |settings| (mirror.connect_source)(&world, settings);
+        let target = match (mirror.connect_target)(&world, ClientSettings::default()) {
+            Ok(client) => client,
+            Err(error) => return error,
+        };
+
+        let mut runner = MirrorRunner::new(&target, mirror.root, &mirror.host, &connect_source);
+        runner.limits = mirror.limits;
+        runner.verification_interval = mirror.verification_interval.unwrap_or(runner.verification_interval);
+        runner.set_id(self.runner_id);
+        if let Some(failure) = self.last_failure() {
+            runner.set_failure(failure);
+        }
+        runner.run().await;
+
+        let _ = self.exit.try_send(target.key_id());
+        std::future::pending().await
+    }
+
+    /// Describes why the previous runner failed, if there was one.
+    fn last_failure(&self) -> Option<MirrorFailure> {
+        let failure = self.actors.actors().pop()?.last_failure?;
+
+        Some(MirrorFailure {
+            message: format!("the mirror was restarted: {}", failure.reason),
+            advice: format!("see the log of the service on {}", self.mirror.host),
+        })
+    }
+}

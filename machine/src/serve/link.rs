@@ -1,0 +1,108 @@
+//! The service's client of its cluster. It reports the machine to the leader, and follows the metadata nodes.
+
+use super::reporter::Reporter;
+use super::{ServiceState, TICK};
+use crate::directory::MachineDirectory;
+use crate::file::MachineFile;
+use dfs_client::Client;
+use dfs_client::failure::Failure;
+use dfs_core::backoff::Backoff;
+use dfs_core::id::Role;
+use dfs_core::wire::NodeAddress;
+use dfs_transport::world::{Scope, World};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often the service asks for the addresses of the metadata nodes.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after a failure to get these addresses, or to add the machine's own metadata node as a member.
+const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
+
+/// The client, and what it reports.
+pub(super) struct ClusterLink {
+    client: Client,
+    reporter: Reporter,
+}
+
+impl ClusterLink {
+    pub(super) async fn announce_shutdown(&self) {
+        self.reporter.announce_shutdown(&self.client).await;
+    }
+}
+
+/// Returns false for a local cluster of 0.1.0, which has no hosts.
+pub(super) fn is_needed(file: &MachineFile) -> bool {
+    file.id != 0
+}
+
+/// Talks to the cluster. Returns only if it cannot create a client.
+///
+/// The client's tasks belong to `scope`. If one of them fails, only this actor restarts, with a new client.
+pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
+    let world = service.world.with_scope(scope);
+    let directory = &service.directory;
+    let mut changes = service.file.subscribe();
+    let mut link = service.link.lock().await;
+    // Drop the client of a failed actor without closing it, which needs its tasks.
+    *link = None;
+
+    // Create a new client whenever the nodes change: the same command may have changed the addresses or the keys.
+    loop {
+        let file = changes.borrow_and_update().clone();
+        let client = match directory.client(&world, &file) {
+            Ok(client) => client,
+            Err(failure) => return failure,
+        };
+        let reporter = Reporter::new(directory, file.clone());
+        let old_link = link.take();
+        let ClusterLink { client, reporter } = link.insert(ClusterLink { client, reporter });
+        if let Some(old_link) = old_link {
+            old_link.client.close().await;
+        }
+
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            () = follow_members(&world, directory, &file, client) => {}
+            () = reporter.run(client, service.down_nodes.subscribe()) => {}
+        }
+    }
+}
+
+/// Keeps the addresses of the metadata nodes in `machine.toml`, and adds the machine's own metadata nodes as members. Never returns.
+async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
+    let mut failures = 0;
+    loop {
+        let mut pause = MEMBERS_INTERVAL;
+        match update_members(directory, known, client).await {
+            Ok(()) => failures = 0,
+            Err(failure) => {
+                failures += 1;
+                pause = MEMBERS_BACKOFF.after(failures, world.entropy.number());
+                // Do not log the first failures: they happen before the nodes have started.
+                if pause > 10 * TICK {
+                    tracing::warn!("{}", failure.message);
+                }
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn update_members(directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
+    let members = client.admin().members().await?;
+    directory.update(known, |file| file.set_members(&members)).await?;
+    let mut outcome = Ok(());
+    for node in known.nodes_of(Role::Metadata).filter(|own| members.iter().all(|member| member.node != own.name.id)) {
+        let (name, address) = (node.name, known.address_of(node));
+        if let Err(error) = client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await {
+            let failure = Failure::from(error);
+            outcome = Err(Failure { message: format!("{name} is not a member: {}", failure.message), ..failure });
+            continue;
+        }
+        tracing::info!("{name} has joined the metadata cluster");
+        directory.update(known, |file| file.metadata.push(address.into())).await?;
+    }
+    outcome
+}

@@ -1,0 +1,54 @@
+//! The supervision tree of the service.
+//!
+//! ```text
+//! service              one for one
+//! ├── machine-file     adds and removes the actors of the child processes
+//! ├── service-status   reports to systemd
+//! ├── cluster-link     reports to the leader, and follows the metadata nodes
+//! └── storage-1, …     one for each node and mirror: starts its process, and fails when that exits
+//! ```
+//!
+//! The nodes end with the service. So every child has a back-off, and none can make the supervisor give up.
+
+use super::child::ChildProcess;
+use super::{ServiceState, link};
+use dfs_core::backoff::Backoff;
+use dfs_core::task::TaskName;
+use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
+use dfs_transport::world::{Entropy, Scope};
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// The pause before a child process starts again.
+const PROCESS_BACKOFF: Backoff = Backoff::new(500, 30_000);
+/// The pause before any other actor starts again. It is short, because systemd waits for keep-alives.
+const ACTOR_BACKOFF: Backoff = Backoff::new(100, 5_000);
+
+/// Returns the tree without the actors of the child processes.
+pub(super) fn of(service: &Arc<ServiceState>) -> Tree {
+    let mut children = vec![
+        actor(service, TaskName::MachineFile, |service, _| service.follow_file()),
+        actor(service, TaskName::ServiceStatus, |service, _| service.report_status()),
+    ];
+    if link::is_needed(&service.file.borrow()) {
+        children.push(actor(service, TaskName::ClusterLink, link::run));
+    }
+
+    Tree { name: "service", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }
+}
+
+/// Returns the actor of a child process.
+pub(super) fn process_actor(process: Arc<ChildProcess>, entropy: &Entropy) -> Child {
+    Child::task(&process.name(), TaskName::ChildProcess, move |_| process.clone().run())
+        .with_backoff(PROCESS_BACKOFF, entropy)
+}
+
+fn actor<F>(service: &Arc<ServiceState>, task: TaskName, run: fn(Arc<ServiceState>, Scope) -> F) -> Child
+where
+    F: Future<Output: Display> + Send + 'static,
+{
+    let entropy = &service.world.entropy;
+    let service = service.clone();
+
+    Child::task(task.as_str(), task, move |scope| run(service.clone(), scope)).with_backoff(ACTOR_BACKOFF, entropy)
+}

@@ -1,0 +1,155 @@
+//! Starts the mount's background loops, and ends the mount: in order, or after a task has failed.
+//!
+//! | a panic in | has this effect | because |
+//! |---|---|---|
+//! | a loop of [`Volume::start_loops`] | the loop restarts | each round finds its work in the shared state |
+//! | `file-store`, `stream-upload`, `spill` | the mount fails | bytes are gone, or a retry could append them twice |
+//! | `file-release` | the mount fails | the file's locks would stay, and no program gets the error |
+//! | `fuse`, `final-store` | the mount fails | nothing else does their work |
+//! | a request of the kernel | that request gets `EIO` | the program sees the error |
+//!
+//! The mount also fails if a loop restarts too often, or if its client cannot restart one of its own tasks.
+//!
+//! A panic under an inode's lock *poisons* the lock. Its next holder drops the file's pending changes, which may be
+//! inconsistent, and reports them as lost.
+
+use super::Volume;
+use crate::error::{MountError, StoreError};
+use crate::inode::{Inode, WriteLock};
+use crate::limit::MAPPINGS_WAIT_MAX;
+use dfs_core::task::TaskName;
+use dfs_transport::world::{OwnedTask, TaskFailure};
+use futures_util::future::join_all;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::time::{Instant, timeout};
+
+impl Volume {
+    /// Starts the loops that run for as long as the mount exists.
+    pub fn start_loops(self: &Arc<Self>) -> Vec<OwnedTask<()>> {
+        vec![
+            self.start_loop(TaskName::CacheTrim, Volume::trim),
+            self.start_loop(TaskName::FileMerges, Volume::run_merges),
+            self.start_loop(TaskName::PageInvalidation, Volume::invalidate_pages),
+            self.start_loop(TaskName::CachedFileCheck, Volume::watch_read_files),
+            self.start_loop(TaskName::WriteBack, Volume::write_back),
+            self.start_loop(TaskName::SessionRenewal, Volume::renew_regularly),
+            self.start_loop(TaskName::ClaimRetry, Volume::settle_regularly),
+            self.start_loop(TaskName::OpenFileCheck, Volume::check_open_files),
+        ]
+    }
+
+    fn start_loop<F>(self: &Arc<Self>, task: TaskName, run: fn(Arc<Volume>) -> F) -> OwnedTask<()>
+    where
+        F: Future<Output = Infallible> + Send + 'static,
+    {
+        let volume = Arc::clone(self);
+        self.world.scope.spawn_restartable(task, move || run(Arc::clone(&volume)))
+    }
+
+    /// Waits until earlier changes of an inode have ended. Drops the pending changes if one of them panicked.
+    pub(super) async fn lock_inode(&self, inode: &Inode) -> WriteLock {
+        let mut lock = inode.lock_unchecked().await;
+        if !lock.clear_poison() {
+            return lock;
+        }
+
+        if inode.state.lock().has_changes() {
+            self.drop_changes(inode, &mut lock, StoreError::Final(Errno::IO));
+        } else {
+            lock.take();
+            inode.state.lock().discard_changes(Instant::now());
+        }
+        lock
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.world.scope.failure().is_some()
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Returns the error for a change that arrives while the mount stops.
+    pub(super) fn stopping_error(&self) -> Errno {
+        if self.has_failed() { Errno::IO } else { Errno::ROFS }
+    }
+
+    /// Refuses further changes, stores the pending ones, and ends the session.
+    pub async fn stop(self: &Arc<Self>) -> Result<(), MountError> {
+        let scope = &self.world.scope;
+        let store_all = async { scope.spawn_transient(TaskName::FinalStore, self.clone().store_all()).owned().await };
+
+        tokio::select! {
+            biased;
+            failure = scope.failed() => Err(self.stop_after(failure).await),
+            Ok(files) = store_all => if files == 0 { Ok(()) } else { Err(MountError::NotStored { files }) },
+        }
+    }
+
+    async fn stop_after(self: &Arc<Self>, failure: TaskFailure) -> MountError {
+        tracing::error!(reason = %failure, "the mount failed; it stores what it can, and exits");
+
+        // Use a task, so that another panic cannot hide the first failure.
+        let _ = self.world.scope.spawn_transient(TaskName::FinalStore, self.clone().store_intact_files()).owned().await;
+        MountError::Failed(failure)
+    }
+
+    /// Stores the changes of all files. Returns for how many files that has failed.
+    async fn store_all(self: Arc<Self>) -> usize {
+        self.flush_mappings().await;
+        self.is_stopping.store(true, Ordering::Relaxed);
+
+        let store = async |inode: Arc<Inode>| {
+            let losses = inode.state.lock().losses.count;
+            let lock = self.lock_inode(&inode).await;
+            self.store(&inode, lock).await.is_ok() && inode.state.lock().losses.count == losses
+        };
+        let outcomes = join_all(self.changed_files().into_iter().map(store)).await;
+
+        self.end_session().await;
+        self.finish_merges().await;
+        outcomes.into_iter().filter(|is_stored| !is_stored).count()
+    }
+
+    /// Like [`Volume::store_all`] after a failure. Each step has a time limit, because it may need the failed task.
+    async fn store_intact_files(self: Arc<Self>) {
+        let _ = timeout(MAPPINGS_WAIT_MAX, self.flush_mappings()).await;
+        self.is_stopping.store(true, Ordering::Relaxed);
+
+        // Include the open files without changes, because their first write may be running.
+        let mut files = BTreeMap::from_iter(self.changed_files().into_iter().map(|inode| (inode.id, inode)));
+        for file in self.files.all() {
+            files.insert(file.inode.id, Arc::clone(&file.inode));
+        }
+
+        let store = async |inode: Arc<Inode>| {
+            let mut lock = self.lock_inode(&inode).await;
+            let is_open_draft = inode.state.lock().is_open_draft();
+            if is_open_draft && inode.state.lock().has_changes() {
+                // Drop the draft. Otherwise it would become a version that lacks the refused writes.
+                self.drop_changes(&inode, &mut lock, StoreError::Final(Errno::IO));
+            } else {
+                drop(self.store(&inode, lock).await);
+            }
+        };
+        let _ = timeout(self.settings.timeout, join_all(files.into_values().map(store))).await;
+
+        for inode in self.unstored_files() {
+            tracing::error!(file = inode.describe(), "the changes of a file are lost");
+        }
+        self.end_session().await;
+    }
+
+    /// Makes the kernel write the changed pages of mappings, which it does before it drops them.
+    async fn flush_mappings(&self) {
+        for file in self.files.all().iter().filter(|file| file.is_writer && !file.is_direct) {
+            file.inode.state.lock().generation += 1;
+            self.drop_outdated_cache(&file.inode).await;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `S3Server`: serves S3 on one thread.
+//!
+//! The actor owns the thread, a listener and a client of the cluster, and receives no messages. The kernel spreads
+//! connections over the listeners (`SO_REUSEPORT`), so a request never changes its thread. A restart replaces all three,
+//! and closes the connections of this thread only.
+
+use super::{GatewayError, load_identity};
+use crate::settings::GatewaySettings;
+use dfs_client::{Client, ClientSettings};
+use dfs_core::task::TaskName;
+use dfs_gateway::{Gateway, Server, TlsCertificate};
+use dfs_transport::world::{TaskThread, World};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::watch;
+
+/// The number of connections that can wait for each thread.
+const BACKLOG: u32 = 1024;
+
+pub(super) struct ServerActor {
+    pub(super) world: World,
+    /// The number of the thread, from 1.
+    pub(super) number: usize,
+}
+
+/// What all servers of a gateway share.
+#[derive(Clone)]
+pub(super) struct ServerArguments {
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) tls: Option<Arc<TlsCertificate>>,
+    pub(super) settings: GatewaySettings,
+    pub(super) address: SocketAddr,
+    pub(super) stopping: watch::Sender<bool>,
+}
+
+impl Actor for ServerActor {
+    type Msg = Infallible;
+    type State = TaskThread;
+    type Arguments = ServerArguments;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<Infallible>,
+        arguments: ServerArguments,
+    ) -> Result<TaskThread, ActorProcessingErr> {
+        let thread = self.world.scope.thread(&format!("s3-{}", self.number))?;
+        thread.enter(|scope| start_server(&self.world.with_scope(scope.clone()), arguments))?;
+        Ok(thread)
+    }
+}
+
+fn start_server(world: &World, arguments: ServerArguments) -> Result<(), ActorProcessingErr> {
+    let ServerArguments { gateway, tls, settings, address, stopping } = arguments;
+    let listener = listen(address).map_err(|cause| GatewayError::Listen { address, cause })?;
+
+    let options = ClientSettings {
+        max_udp_payload: Some(settings.max_udp_payload),
+        large_packets: settings.large_packets,
+        ..dfs_gateway::client_settings()
+    };
+    let client = Client::new(world, load_identity(&settings)?, settings.metadata, options)?;
+    let server = Server::new(gateway, world.clone(), client.clone(), tls);
+
+    // The task returns only when the gateway stops.
+    let mut stopping = stopping.subscribe();
+    world.scope.spawn_transient(TaskName::S3Listener, async move {
+        let stop = async { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
+        server.serve(listener, stop).await;
+        client.close().await;
+    });
+
+    Ok(())
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}

@@ -1,0 +1,82 @@
+//! What the process of a mount does when a background task panics. The simulator covers each task of the file system.
+
+use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::needs;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+
+fn mount_with_faulty(task: &str) -> Mounted {
+    Mounted::new(Cluster::shared(), &["--panic-on-signal", task])
+}
+
+fn inject_panic(mount: &Mounted) {
+    kill_process(Pid::from_child(&mount.process), Signal::USR1).unwrap();
+    wait_until("the panic is injected", || mount.log().contains("injected a panic"));
+}
+
+/// Requires that the mount exits because of `task`, and that programs cannot write to the directory below it.
+fn expect_failure(mount: &mut Mounted, task: &str) {
+    wait_until("the mount exits", || mount.process.try_wait().unwrap().is_some());
+
+    assert_eq!(mount.process.wait().unwrap().code(), Some(1));
+    assert!(mount.log().contains(&format!("error: the mount failed: the task {task} panicked")), "{}", mount.log());
+    assert_eq!(fs::write(mount.path("late"), "late").unwrap_err().kind(), std::io::ErrorKind::NotConnected);
+}
+
+#[test]
+fn a_mount_restarts_a_loop_and_reports_that() {
+    needs!();
+    let mount = mount_with_faulty("write-back");
+
+    inject_panic(&mount);
+    wait_until("the restart is counted", || {
+        let mut value = [0; 256];
+        let length = rustix::fs::getxattr(&mount.root, "system.dfs.tasks", &mut value).unwrap();
+        value[..length] == *b"request_panics 0\nrestarts write-back 1\n"
+    });
+
+    assert!(mount.log().contains("restarting a failed task"), "{}", mount.log());
+}
+
+#[test]
+fn a_failed_mount_stores_its_files_and_exits() {
+    needs!();
+    let mut mount = mount_with_faulty("fuse");
+    let writer = mount.writer("file", b"written");
+
+    inject_panic(&mount);
+    expect_failure(&mut mount, "fuse");
+
+    assert_eq!(mount.stored("file"), b"written");
+    assert!(!writer.wait_with_output().unwrap().status.success());
+}
+
+#[test]
+fn a_mount_fails_with_its_client() {
+    needs!();
+    let mut mount = mount_with_faulty("quic-endpoint");
+
+    inject_panic(&mount);
+    expect_failure(&mut mount, "quic-endpoint");
+}
+
+#[test]
+fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
+    needs!();
+    let mut mount = Mounted::new(Cluster::start(1, 1), &["--panic-on-signal", "file-store"]);
+    mount.cluster.launcher(&["kill", "storage-1"]).succeeds();
+    let mut writer = mount.writer("file", b"written");
+
+    let umount = mount.shell("cd; ! $DFS umount mounted 2>said").spawn().unwrap();
+    let messages = || fs::read_to_string(mount.local.path().join("said")).unwrap_or_default();
+    wait_until("umount waits", || messages().contains("waiting until"));
+
+    inject_panic(&mount);
+    ended(umount).succeeds();
+
+    assert!(messages().contains("changes may be lost"), "{}", messages());
+    assert!(mount.log().contains("the changes of a file are lost"), "{}", mount.log());
+    assert!(!mount.process.wait().unwrap().success());
+    assert!(!writer.wait().unwrap().success());
+}

@@ -83,7 +83,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// For each of these libraries, the only crates that may use it.
 const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["dfs-engine"]),
-    ("ractor", &["dfs-supervision", "dfs-actors", "dfs-nodes"]),
+    ("ractor", &["dfs-actors", "dfs-nodes", "dfs-supervision"]),
     ("fjall", &["dfs-engine"]),
     ("fuser", &["dfs-mount"]),
     ("s3s", &["dfs-gateway"]),

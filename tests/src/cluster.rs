@@ -199,7 +199,8 @@ impl Cluster {
 
     /// Returns the name of the metadata leader, such as `metadata-1`.
     pub fn leader(&self) -> String {
-        let nodes = self.json(&["nodes"]);
+        // By default this command waits for only five seconds, which a busy machine can exceed.
+        let nodes = self.json(&["nodes", "--timeout", "30s"]);
         let metadata = nodes["metadata"].as_array().expect("metadata nodes");
         let leader = metadata.iter().find(|node| node["leader"] == true).expect("a leader");
         leader["name"].as_str().expect("a name").to_owned()

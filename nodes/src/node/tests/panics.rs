@@ -8,6 +8,7 @@ use dfs_core::task::TaskName;
 use dfs_gateway::{GatewayOptions, TlsFiles};
 use dfs_transport::world::{Intensity, World};
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -30,6 +31,7 @@ impl TestGateway {
         let write = |name: &str, pem: &str| {
             let path = cluster.directory.path().join(name);
             std::fs::write(&path, pem).unwrap();
+            std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
             path
         };
         let certificate = write("certificate.pem", &issued.certificate_pem);
@@ -88,20 +90,19 @@ async fn wait_for_response(address: SocketAddr, line: &str, text: &str) {
 
 #[tokio::test]
 async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
-    let gateway = TestGateway::start(false).await;
+    for task in [TaskName::S3Listener, TaskName::QuicEndpoint, TaskName::NameLookup] {
+        let gateway = TestGateway::start(false).await;
 
-    for (task, restarts) in [TaskName::S3Listener, TaskName::QuicEndpoint, TaskName::NameLookup].into_iter().zip(1..) {
         gateway.inject_panic(task);
         if task == TaskName::NameLookup {
             // The search for a leader looks up its name. The restart then closes this connection.
             let _ = timeout(PATIENCE, request(gateway.node.address(), "GET /bucket/key")).await;
         }
 
-        gateway.wait_for_restarts("S3Server-1", restarts).await;
+        gateway.wait_for_restarts("S3Server-1", 1).await;
         wait_for_response(gateway.node.address(), "PATCH /", "HTTP/1.1 ").await;
+        gateway.node.stop().await;
     }
-
-    gateway.node.stop().await;
 }
 
 #[tokio::test]

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lane_delivers_in_order_and_survives_a_panic() {
+    async fn a_lane_delivers_in_order_and_stops_after_a_panic() {
         let scope = scope();
         let lane = scope.lane(TaskName::ChunkWrites);
         let delivered: Arc<Mutex<Vec<u32>>> = Arc::default();
@@ -188,9 +188,13 @@ mod tests {
             let delivered = delivered.clone();
             lane.post(move || number, move |number| delivered.lock().push(number));
         }
-        assert!(lane.run(|| panic!("a job that fails")).await.is_err());
         assert_eq!(lane.run(|| 7).await.unwrap(), 7);
         assert_eq!(*delivered.lock(), (0..20).collect::<Vec<_>>());
+
+        assert!(lane.run(|| panic!("a job that fails")).await.is_err());
+        assert!(lane.run(|| 7).await.is_err());
+        assert!(scope.failure().is_some());
+
         drop(lane);
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert_eq!(scope.task_count(), 0, "the worker ends with its last handle");

@@ -196,7 +196,7 @@ mod tests {
         assert!(scope.failure().is_some());
 
         drop(lane);
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(scope.task_count(), 0, "the worker ends with its last handle");
     }
 

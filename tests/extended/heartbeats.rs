@@ -89,7 +89,7 @@ async fn five_thousand_nodes_stay_alive() {
         let host = peers.split_off(peers.len().saturating_sub(NODES_PER_HOST.into()));
         let registered = join_all(host.iter().map(|(peer, number)| register(peer, &leader, *number))).await;
         for ((peer, _), registration) in host.into_iter().zip(registered) {
-            world.scope.spawn(send_heartbeats(peer, leader, registration));
+            world.scope.spawn_request(send_heartbeats(peer, leader, registration));
         }
     }
     let sample = |name| value(&metrics(&leader.address.to_string()), name);

@@ -3,9 +3,15 @@
 //! `dfs_nodes::start` starts the nodes as in production; only their environment is simulated. A certificate authority
 //! on a machine of its own issues the first certificates and is then switched off.
 
+pub(crate) mod fault;
 mod gateway;
+pub(crate) mod inspect;
 mod member;
+pub(crate) mod operator;
 mod shape;
+pub(crate) mod task_panic;
+pub(crate) mod test_cluster;
+pub(crate) mod upgrade;
 mod user;
 
 pub use dfs_core::id::NodeName;
@@ -14,11 +20,11 @@ pub use member::Member;
 pub use shape::ClusterShape;
 pub use user::{Rejection, User};
 
-use crate::disk::Crash;
+use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::cluster::test_cluster::ACTORS_STAY;
 use crate::scenario::check_tasks;
-use crate::test_cluster::ACTORS_STAY;
-use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
+use crate::world::disk::Crash;
 use dfs_core::id::KeyId;
 use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::model::KeyHolder;

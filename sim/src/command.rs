@@ -2,15 +2,18 @@
 //!
 //! A process runs only one seed, because libraries keep process-wide counters. The exit code shows how a run failed.
 
+pub(crate) mod build;
 mod duration;
 mod list;
 mod prepared_run;
 mod replay;
+pub(crate) mod report;
 mod run;
+pub(crate) mod runner;
 mod stories;
 mod sweep;
+pub mod sweeper;
 
-use crate::build;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;

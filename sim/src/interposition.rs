@@ -8,7 +8,7 @@
 
 #![allow(unsafe_code, reason = "system calls, and symbols of the C library, are unsafe by nature")]
 
-use dfs_sim::random::{Random, Seed};
+use dfs_sim::world::random::{Random, Seed};
 use libc::{c_int, c_uint, c_void, size_t, ssize_t};
 use std::cell::RefCell;
 

@@ -1,18 +1,25 @@
 //! Scenarios: the simulations that `dfs-sim` can run.
 
 mod calls;
+pub(crate) mod erasure;
 mod failing;
 mod idle;
 mod leak;
+pub(crate) mod life;
+pub(crate) mod machines;
+pub(crate) mod mirrors;
 mod reports;
 mod seams;
+pub(crate) mod stage;
+pub mod story;
+pub(crate) mod swarm;
 
 pub use failing::Failing;
 pub use leak::Leak;
 
-use crate::network::Link;
-use crate::story::Story;
-use crate::verdict::{Failure, Verdict};
+use crate::check::verdict::{Failure, Verdict};
+use crate::scenario::story::Story;
+use crate::world::network::Link;
 use crate::world::{SimWorld, WorldSettings};
 
 /// A simulation that `dfs-sim` can run.
@@ -171,15 +178,15 @@ impl Scenario {
     /// A promise of the system does not hold.
     pub async fn play(self, world: &mut SimWorld) -> Verdict {
         match self {
-            Scenario::Life => crate::life::play(world).await,
-            Scenario::Machines => crate::machines::play(world).await,
+            Scenario::Life => crate::scenario::life::play(world).await,
+            Scenario::Machines => crate::scenario::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
-            Scenario::Mirrors => crate::mirrors::play(world).await,
-            Scenario::MirrorSpeed => crate::mirrors::speed::play(world).await,
-            Scenario::MirrorLateRun => crate::mirrors::late_run::play(world).await,
-            Scenario::MirrorHeldSnapshots => crate::mirrors::held_snapshots::play(world).await,
-            Scenario::MirrorLostBase => crate::mirrors::lost_base::play(world).await,
-            Scenario::Erasure => crate::erasure::play(world).await,
+            Scenario::Mirrors => crate::scenario::mirrors::play(world).await,
+            Scenario::MirrorSpeed => crate::scenario::mirrors::speed::play(world).await,
+            Scenario::MirrorLateRun => crate::scenario::mirrors::late_run::play(world).await,
+            Scenario::MirrorHeldSnapshots => crate::scenario::mirrors::held_snapshots::play(world).await,
+            Scenario::MirrorLostBase => crate::scenario::mirrors::lost_base::play(world).await,
+            Scenario::Erasure => crate::scenario::erasure::play(world).await,
             Scenario::Story(name) => match Story::named(name) {
                 Some(story) => story.play(world).await,
                 None => Err(UnknownScenario(name.to_owned()).into()),

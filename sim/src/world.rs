@@ -4,15 +4,24 @@
 //! new [`MachineResources`]. A crash first disables these resources, so that destructors can neither send nor write,
 //! and then kills the tasks.
 
-use crate::clock::SimWallClock;
-use crate::disk::{Crash, SimDisk};
-use crate::key_value::ModelStores;
-use crate::network::{Host, Link, SimNetwork};
-use crate::offload::{SimOffload, WorkDelays};
-use crate::process::Process;
-use crate::random::{Random, Seed, SeededEntropy};
-use crate::trace::Trace;
-use crate::verdict::Tally;
+pub(crate) mod clock;
+pub mod disk;
+pub mod key_value;
+pub(crate) mod network;
+pub mod offload;
+pub(crate) mod process;
+pub mod random;
+pub(crate) mod trace;
+
+use crate::check::verdict::Tally;
+use crate::world::clock::SimWallClock;
+use crate::world::disk::{Crash, SimDisk};
+use crate::world::key_value::ModelStores;
+use crate::world::network::{Host, Link, SimNetwork};
+use crate::world::offload::{SimOffload, WorkDelays};
+use crate::world::process::Process;
+use crate::world::random::{Random, Seed, SeededEntropy};
+use crate::world::trace::Trace;
 use dfs_engine::disk::Disk;
 use dfs_engine::key_value::KeyValueStores;
 use dfs_transport::world::{Entropy, Scope, World};

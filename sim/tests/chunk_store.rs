@@ -4,10 +4,10 @@
 
 use dfs_core::id::Epoch;
 use dfs_engine::chunk_store::conformance::{self, Place, Wanted};
-use dfs_sim::disk::{Crash, SimDisk};
-use dfs_sim::key_value::ModelStores;
-use dfs_sim::offload::{SimOffload, WorkDelays};
-use dfs_sim::random::{Seed, SeededEntropy};
+use dfs_sim::world::disk::{Crash, SimDisk};
+use dfs_sim::world::key_value::ModelStores;
+use dfs_sim::world::offload::{SimOffload, WorkDelays};
+use dfs_sim::world::random::{Seed, SeededEntropy};
 use dfs_transport::world::{Entropy, Scope};
 use parking_lot::Mutex;
 use std::sync::Arc;

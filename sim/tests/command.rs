@@ -53,7 +53,8 @@ fn a_successful_run_prints_one_page() {
 
 #[test]
 fn stories_can_be_skipped() {
-    let names = dfs_sim::story::Story::all().iter().map(dfs_sim::story::Story::name).collect::<Vec<_>>();
+    let names =
+        dfs_sim::scenario::story::Story::all().iter().map(dfs_sim::scenario::story::Story::name).collect::<Vec<_>>();
     let others: Vec<&str> = names.into_iter().filter(|name| *name != "listing").collect();
     assert_eq!(run(&format!("stories --skip {}", others.join(" "))).stdout, "1 of 1 stories succeeded\n");
     assert_eq!(run("stories --skip no-such-story").code, Some(2));

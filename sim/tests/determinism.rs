@@ -4,7 +4,9 @@
 
 #![cfg(simulator)]
 
-use dfs_sim::sweep::{self, ProcessLauncher, SweepEntry, SweepLog, SweepObserver, SweepSettings, SweepTotal};
+use dfs_sim::command::sweeper::{
+    self, ProcessLauncher, SweepEntry, SweepLog, SweepObserver, SweepSettings, SweepTotal,
+};
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 #![cfg(simulator)]
 
-use dfs_sim::story::Story;
+use dfs_sim::scenario::story::Story;
 use std::collections::BTreeSet;
 
 #[test]

@@ -2,9 +2,9 @@
 //!
 //! Deliberately absent: HTTP and signatures. The simulator names the signer of each request itself.
 
-use crate::disk::Crash;
-use crate::verdict::{AnyError, Verdict};
+use crate::check::verdict::{AnyError, Verdict};
 use crate::world::Machine;
+use crate::world::disk::Crash;
 use dfs_client::{Client, ClientSettings, Waiter};
 use dfs_core::wire::metadata::Signer;
 use dfs_transport::identity::Identity;

@@ -1,10 +1,10 @@
 //! A node of a simulated cluster.
 
 use super::{ClusterError, SETTLE_TIMEOUT};
-use crate::disk::Crash;
-use crate::process::Process;
-use crate::verdict::AnyError;
+use crate::check::verdict::AnyError;
 use crate::world::Machine;
+use crate::world::disk::Crash;
+use crate::world::process::Process;
 use dfs_core::build::Build;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::model::RecoveryAdmin;

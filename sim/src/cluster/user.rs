@@ -1,11 +1,11 @@
 //! A user of a simulated cluster. Each user has their own machine.
 
 use super::Member;
-use crate::clock::SimWallClock;
-use crate::disk::Crash;
-use crate::process::Process;
-use crate::verdict::AnyError;
+use crate::check::verdict::AnyError;
 use crate::world::Machine;
+use crate::world::clock::SimWallClock;
+use crate::world::disk::Crash;
+use crate::world::process::Process;
 use dfs_client::{Client, ClientSettings, World};
 use dfs_core::id::{OperationId, RequestId};
 use dfs_core::limit::{METADATA_ATTEMPT_MS, METADATA_WORK_MS};

@@ -1,9 +1,9 @@
 //! The command `dfs-sim list`.
 
 use super::print;
-use crate::fault::FaultKind;
-use crate::final_checks::PROMISES;
-use crate::invariant::Invariants;
+use crate::check::final_checks::PROMISES;
+use crate::check::invariant::Invariants;
+use crate::cluster::fault::FaultKind;
 use crate::scenario::Scenario;
 use clap::Args;
 use serde::Serialize;

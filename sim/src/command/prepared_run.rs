@@ -1,12 +1,12 @@
 //! Runs a scenario for the commands `run` and `replay`.
 
 use super::{USAGE, duration, print_error};
-use crate::report::{RunSpec, RunSummary};
-use crate::runner::{self, Progress, RunReport, RunSettings};
+use crate::check::verdict::{FailureKind, Verdict};
+use crate::command::report::{RunSpec, RunSummary};
+use crate::command::runner::{self, Progress, RunReport, RunSettings};
 use crate::scenario::Scenario;
-use crate::trace::{LogLayer, TraceReader};
-use crate::verdict::{FailureKind, Verdict};
 use crate::world::WorldSettings;
+use crate::world::trace::{LogLayer, TraceReader};
 use clap::Args;
 use std::fmt;
 use std::fs::File;

@@ -2,9 +2,9 @@
 
 use super::prepared_run::{PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure};
 use super::{duration, print_error};
-use crate::build;
+use crate::command::build;
 use crate::scenario::Scenario;
-use crate::trace::{LineFilter, TraceReader};
+use crate::world::trace::{LineFilter, TraceReader};
 use clap::Args;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;

@@ -2,11 +2,11 @@
 
 use super::prepared_run::{PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure};
 use super::{print, print_error};
-use crate::report::RunSummary;
-use crate::runner::RunReport;
+use crate::check::verdict::Verdict;
+use crate::command::report::RunSummary;
+use crate::command::runner::RunReport;
 use crate::scenario::Scenario;
-use crate::trace::{LineFilter, TraceReader};
-use crate::verdict::Verdict;
+use crate::world::trace::{LineFilter, TraceReader};
 use clap::Args;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

@@ -1,7 +1,7 @@
 //! The command `dfs-sim stories`.
 
 use super::{duration, print, print_error};
-use crate::story::Story;
+use crate::scenario::story::Story;
 use clap::Args;
 use parking_lot::Mutex;
 use std::process::{Command, ExitCode};

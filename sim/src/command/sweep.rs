@@ -2,9 +2,11 @@
 
 use super::prepared_run::{clear_line, on_terminal};
 use super::{USAGE, duration, print, print_error};
-use crate::report::{GroupedNumber, ReadableMillis};
+use crate::command::report::{GroupedNumber, ReadableMillis};
+use crate::command::sweeper::{
+    self, ProcessLauncher, SeedRange, SweepEntry, SweepLog, SweepObserver, SweepSettings, SweepTotal,
+};
 use crate::scenario::Scenario;
-use crate::sweep::{self, ProcessLauncher, SeedRange, SweepEntry, SweepLog, SweepObserver, SweepSettings, SweepTotal};
 use clap::Args;
 use dfs_core::time::whole_milliseconds;
 use std::io;
@@ -127,7 +129,7 @@ impl SweepArgs {
             };
             let mut printer =
                 ProgressPrinter { expected: seeds.count(), terminal: on_terminal(), printed_at: Duration::ZERO };
-            let total = sweep::run(&settings, log, &mut printer, interrupted).await;
+            let total = sweeper::run(&settings, log, &mut printer, interrupted).await;
             printer.clear();
             total
         })

@@ -5,10 +5,10 @@
 //! crashed node must leave no task behind.
 
 use super::{alive_tasks, check_tasks};
-use crate::disk::Crash;
-use crate::network::Link;
-use crate::trace::Trace;
-use crate::verdict::{AnyError, Verdict};
+use crate::check::verdict::{AnyError, Verdict};
+use crate::world::disk::Crash;
+use crate::world::network::Link;
+use crate::world::trace::Trace;
 use crate::world::{Machine, SimWorld};
 use bytes::Bytes;
 use dfs_core::checksum::Digest;

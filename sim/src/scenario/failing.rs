@@ -1,6 +1,6 @@
 //! Scenarios that fail, each in its own way, to test how failures are reported.
 
-use crate::verdict::{Failure, Verdict};
+use crate::check::verdict::{Failure, Verdict};
 use crate::world::SimWorld;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! and keep-alives may only use a limited number of packets, which requires that unused connections close.
 
 use super::alive_tasks;
+use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::{Cluster, ClusterError, ClusterShape, Shutdown, User};
-use crate::verdict::{Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_core::id::NodeName;
 use dfs_core::settings::ClusterSettings;

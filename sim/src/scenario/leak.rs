@@ -7,7 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "these scenarios are leaks")]
 
 use super::{alive_tasks, check_tasks};
-use crate::verdict::{AnyError, Verdict};
+use crate::check::verdict::{AnyError, Verdict};
 use crate::world::SimWorld;
 use std::collections::{HashMap, HashSet};
 use std::net::{Ipv4Addr, UdpSocket};

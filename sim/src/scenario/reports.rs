@@ -5,8 +5,8 @@
 //! copies, a copy on a node that was not chosen for the chunk, or an old epoch (number of that choice).
 
 use super::alive_tasks;
+use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::{Cluster, ClusterShape, Member, Shutdown, User};
-use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, OperationId, RequestId, UploadNonce};

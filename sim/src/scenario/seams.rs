@@ -4,8 +4,8 @@
 //!
 //! The trace records all results. Durable data must survive every crash.
 
-use crate::disk::Crash;
-use crate::verdict::{AnyError, Verdict};
+use crate::check::verdict::{AnyError, Verdict};
+use crate::world::disk::Crash;
 use crate::world::{Machine, MachineResources, SimWorld};
 use dfs_engine::key_value::{Batch, Durability};
 use dfs_transport::world::Killed;
@@ -130,7 +130,12 @@ async fn write(life: MachineResources, first: u64, durable: Arc<AtomicU64>) {
 }
 
 /// Sends random packets to random machines, and records the packets that arrive.
-async fn chatter(life: MachineResources, address: SocketAddr, peers: Vec<SocketAddr>, trace: crate::trace::Trace) {
+async fn chatter(
+    life: MachineResources,
+    address: SocketAddr,
+    peers: Vec<SocketAddr>,
+    trace: crate::world::trace::Trace,
+) {
     let Ok(socket) = life.world.network.bind(address) else { return };
     let mut tick = tokio::time::interval(Duration::from_millis(10));
     let mut buffer = vec![0; 2 * PACKET_BYTES];

@@ -1,6 +1,6 @@
 //! The short form of the simulator's matrix, with the command line, the kernel and a gateway.
 
-#[path = "../../../sim/src/matrix/model.rs"]
+#[path = "../../../sim/src/workload/matrix/model.rs"]
 mod model;
 
 use dfs_client::{Client, FileName};

@@ -1,0 +1,9 @@
+//! The checks that decide whether a run has passed: invariants, the oracle and linearizability.
+
+pub(crate) mod final_checks;
+pub(crate) mod history;
+pub(crate) mod invariant;
+pub(crate) mod keepers;
+pub(crate) mod linearizability;
+pub(crate) mod oracle;
+pub(crate) mod verdict;

@@ -1,0 +1,181 @@
+//! The checks at the end of a run: replication is complete, every file can be read, and the history is linearizable.
+
+use crate::check::history::Outcome;
+use crate::check::keepers::TOOLS_COVER_KEEPERS;
+use crate::check::linearizability;
+use crate::check::verdict::{Failure, Verdict};
+use crate::cluster::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
+use crate::cluster::test_cluster::{
+    ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
+};
+use crate::scenario::NO_TASK_IS_LEFT;
+use crate::scenario::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
+use crate::scenario::machines::{CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE};
+use crate::workload::checked_user::{
+    BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN, OPERATIONS_END,
+    SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
+};
+use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
+use crate::workload::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM};
+use crate::workload::objects::{
+    LOCKED_VERSIONS_STAY, OBJECTS_ARE_LINEARIZABLE, PARTS_ARE_FREED, REVOKED_KEYS_STAY_OUT, VERSIONS_ARE_KEPT,
+};
+use crate::workload::sleeper::LATE_RETRIES_CHANGE_NOTHING;
+use crate::workload::snapshots::{
+    DIFFERENCES_ARE_COMPLETE, SNAPSHOTS_LEAVE_NOTHING, SNAPSHOTS_NEED_GRANTS, SNAPSHOTS_STAY,
+};
+use crate::workload::tenants::{
+    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD, REVOKED_USERS_STAY_OUT,
+    STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
+};
+use dfs_client::ClientError;
+use dfs_core::id::{ChunkId, GroupIndex};
+use dfs_core::limit::CHUNKS_PER_GROUP;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::GroupLocations;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The names and descriptions of all promises that are checked in addition to the invariants. Invariants concern the
+/// state of the machines at every moment, promises the behaviour that users and operators see.
+pub const PROMISES: &[(&str, &str)] = &[
+    (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
+    (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
+    (TREE_ACTS_LIKE_A_FILE_SYSTEM, "A model of a file system explains every call of two mounts and the plain client."),
+    (ONE_HOLDER_COMMITS, "Two holders of one lock never both commit, and no increment under a lock is lost."),
+    (LOCKS_END, "After the faults each mount can take every lock."),
+    (OPEN_FILES_STAY, "An open file keeps its bytes after its last name was removed."),
+    (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),
+    (VERSIONS_ARE_NOT_MIXED, "A reader never gets bytes of two versions of a file, even if it is replaced meanwhile."),
+    (ONLY_WRITTEN_DATA_IS_SEEN, "Users see only files, directories and uploads that a user has created."),
+    (LISTINGS_ARE_ORDERED, "Listings are sorted and contain every entry once."),
+    (SETTINGS_ARE_ATOMIC, "Settings that are changed together take effect together."),
+    (TOKENS_ARE_CHECKED, "Storage nodes refuse clients that have no valid token."),
+    (NAMES_STAY_SECRET, "No reply and no refusal shows a name that its user may not see, or whether it exists."),
+    (BYTES_STAY_SECRET, "Without `read`, a user gets no bytes, tokens, extents or copies of a file."),
+    (CHANGES_NEED_RIGHTS, "A change succeeds only if its user has the rights for it."),
+    (STOLEN_IDS_ARE_USELESS, "Nobody can use the uploads, sessions, kept results or tokens of another user."),
+    (GRANTS_WORK, "Access is not denied to a user who has the rights."),
+    (REVOKED_USERS_STAY_OUT, "No node serves a removed user or a revoked key."),
+    (QUOTAS_HOLD, "No directory grows beyond its quota, not even with a hundred uploads at once."),
+    (USAGE_MATCHES_LISTINGS, "The usage that a directory shows is the sum over its listing."),
+    (OBJECTS_ARE_LINEARIZABLE, "Gateways, mounts and plain clients see each key as if there were a single copy."),
+    (VERSIONS_ARE_KEPT, "Each acknowledged version of an object keeps its bytes until a user deletes it."),
+    (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
+    (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
+    (PARTS_ARE_FREED, "No row of a multipart upload stays after it was completed or aborted."),
+    (SNAPSHOTS_STAY, "A snapshot keeps its names, attributes and bytes for life, and a restore brings them back."),
+    (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory explains each name that has changed."),
+    (SNAPSHOTS_NEED_GRANTS, "A user who has lost a grant reads nothing in the snapshots of that directory."),
+    (SNAPSHOTS_LEAVE_NOTHING, "No row and no byte stays after the last snapshot was deleted."),
+    (TOOLS_COVER_KEEPERS, "`verify` and `replication` reach each older version and each part that the tables have."),
+    (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
+    (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
+    (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),
+    (SPACE_RETURNS, "The space of deleted files and unfinished uploads becomes free."),
+    (OLD_METADATA_IS_STOPPED, "Metadata that was put back from an old copy serves nothing, and status says why."),
+    (METADATA_IS_RECOVERED, "A recovery from older metadata brings back exactly the files that it had."),
+    (DRAINS_END, "All chunks of a draining storage node get all their copies on other nodes."),
+    (UPLOADS_OUTLIVE_NODES, "An open upload succeeds although storage nodes with its chunks have left."),
+    (LATE_RETRIES_CHANGE_NOTHING, "A request is not executed again, however late its client retries."),
+    (MOVES_END, "Rebalancing stops, and then all copies are spread over the failure domains."),
+    (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
+    (STATUS_IS_HONEST, "`status` is not healthy if all copies of a chunk are known to be bad, or a Raft log is stuck."),
+    (NODES_STAY, "A node ends by itself only if its disk or its store has failed."),
+    (ACTORS_STAY, "An actor fails only because of a fault."),
+    (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have ended."),
+    (ONE_PROCESS_PER_LOG, "One of two metadata processes with the same log gives it up."),
+    (RELEASED_DISKS_ARE_SPARE, "A disk that was called safe to wipe has no copy that is needed, and gets none later."),
+    (CLONES_CHANGE_NOTHING, "The clone of a machine cannot remove the nodes of the original."),
+    (COMMANDS_CAN_BE_REPEATED, "A command of a machine that a power cut has interrupted can be repeated."),
+    (STOPS, "A node stops within a minute of the request."),
+];
+
+pub const FILES_ARE_READABLE: &str = "acknowledged-files-are-readable";
+
+const LINEARIZABLE: &str = "linearizable";
+
+const REPLICATION_IS_RESTORED: &str = "replication-is-restored";
+
+/// Maximum time until all chunks have enough copies. A new leader waits 30 s for heartbeats, gives the primary replica
+/// another 30 s to make the copies, and retries a failed copy after 60 s.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(240);
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Waits until all chunks of all files have enough copies. Copies that faults have destroyed must be replaced.
+pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>) -> Verdict {
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    for name in judge.shared.oracle.names() {
+        cluster.check()?;
+        replicated_by(judge, &name, deadline).await?;
+    }
+    Ok(())
+}
+
+/// Like [`wait_until_replicated`] for one file.
+pub async fn until_replicated(judge: CheckedUser<'_>, name: &FileName) -> Verdict {
+    replicated_by(judge, name, Instant::now() + REPLICATION_TIMEOUT).await
+}
+
+async fn replicated_by(judge: CheckedUser<'_>, name: &FileName, deadline: Instant) -> Verdict {
+    let lack = loop {
+        match find_missing_copies(judge, name).await {
+            Ok(None) => break None,
+            Ok(Some(lack)) if Instant::now() > deadline => {
+                break Some(format!("after {REPLICATION_TIMEOUT:?}: {lack}"));
+            }
+            Ok(Some(_)) => sleep(POLL_INTERVAL).await,
+            Err(error) => break Some(format!("{name}: {error}")),
+        }
+    };
+    judge.shared.tally.checked(REPLICATION_IS_RESTORED, 1);
+    lack.map_or(Ok(()), |lack| Err(Failure::liveness(REPLICATION_IS_RESTORED, lack).into()))
+}
+
+/// Describes a chunk of the file that has too few copies. Returns `None` if there is no such chunk.
+async fn find_missing_copies(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
+    let client = judge.user.client();
+    let info = match client.tree().stat(name.clone()).await {
+        Err(ClientError::NotFound { .. }) => return Ok(None),
+        info => info?,
+    };
+    // An uploaded file is one blob, unless it is empty.
+    let Some(blob) = info.blob else { return Ok(None) };
+    let groups = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+    let mut next = 0;
+    while u64::from(next) < groups {
+        let page = client.tree().locate_page(info.inode, blob, GroupIndex(next)).await?.groups;
+        let slots = |group: &GroupLocations| 0..u32::try_from(group.chunks.len()).unwrap_or(0);
+        for (slot, group) in page.iter().flat_map(|group| slots(group).map(move |slot| (slot, group))) {
+            let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };
+            let copies = group.holders.iter().filter(|holder| holder.held.has(slot)).count();
+            if copies < usize::from(info.replication) {
+                return Ok(Some(format!("chunk {id} of {name} has {copies} copies")));
+            }
+        }
+        next += u32::try_from(page.len().max(1)).unwrap_or(1);
+    }
+    Ok(None)
+}
+
+/// Reads every file, and checks that the history of all operations is linearizable.
+pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
+    let oracle = &judge.shared.oracle;
+    for name in oracle.names() {
+        let outcome = judge.read(&name, true).await?.outcome;
+        if let Some(kept) = oracle.acknowledged_file(&name) {
+            judge.shared.tally.checked(FILES_ARE_READABLE, 1);
+            if outcome != Outcome::Found(kept.content) {
+                let detail = format!("{name} has content {}, but reading it gave {outcome:?}", kept.content);
+                return Err(Failure::correctness(FILES_ARE_READABLE, detail).into());
+            }
+        }
+    }
+    judge.check_composed().await?;
+    match linearizability::check(&judge.shared.history) {
+        Ok(checked) => judge.shared.tally.checked(LINEARIZABLE, checked.operations),
+        Err(error) => return Err(Failure::correctness(LINEARIZABLE, error).into()),
+    }
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! Invariants: rules that hold at every moment of every run, whatever faults are injected.
+//!
+//! Each invariant has its own file, which states its reason or source. Invariants check the data on the machines
+//! ([`crate::cluster::inspect`]), not what nodes report. They remember earlier data, to find changes that must not happen. Each
+//! invariant counts the facts that it has compared, which reveals a check that never had any data.
+//!
+//! Not checked here: what only users can observe (wrong bytes, inconsistent histories, timeouts), and whether the
+//! cluster makes progress.
+
+mod acknowledged_data_is_kept;
+mod acknowledged_data_spans_hosts;
+mod bounded_queues;
+mod copies_are_accounted_for;
+mod counted_copies_are_durable;
+mod counted_copies_are_indexed;
+pub mod destroyed_copies;
+mod election_safety;
+mod incarnations_rise;
+mod indexes_match_records;
+mod kept_files_have_rows;
+mod leader_completeness;
+mod locks_exclude_each_other;
+mod log_matching;
+mod name_tree_is_consistent;
+mod one_content_per_record;
+mod quarantined_chunks_are_kept;
+mod repair_keeps_copies;
+mod requests_take_effect_once;
+mod retentions_hold;
+mod state_agreement;
+mod stripes_keep_their_margin;
+mod usage_adds_up;
+mod versions_are_immutable;
+mod votes_are_kept;
+
+#[cfg(test)]
+mod tests;
+
+pub use bounded_queues::NodeLoad;
+pub use stripes_keep_their_margin::check_stripes;
+
+use crate::check::oracle::AcknowledgedFile;
+use crate::check::verdict::{Failure, Tally};
+use crate::cluster::inspect::{ClusterView, InspectedNode, InspectionDepth, Inspector};
+use destroyed_copies::DestroyedCopies;
+use dfs_core::id::{NodeId, NodeName};
+use dfs_engine::chunk_store::inspect::{RecordCondition, RecordKey};
+
+trait Invariant {
+    /// The name of the invariant in reports.
+    const NAME: &'static str;
+    /// The invariant in one sentence.
+    const STATEMENT: &'static str;
+
+    /// Checks the invariant at one moment. Returns the number of facts that were compared, or a description of the
+    /// violation.
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String>;
+}
+
+/// All data that the invariants check at one moment.
+struct Evidence<'e> {
+    view: &'e ClusterView,
+    truth: GroundTruth<'e>,
+}
+
+/// Facts that the simulator knows but that cannot be read from the disks.
+#[derive(Clone, Copy, Debug)]
+pub struct GroundTruth<'t> {
+    pub acknowledged: &'t [AcknowledgedFile],
+    pub destroyed: &'t DestroyedCopies,
+    /// The current load of each running node.
+    pub loads: &'t [NodeLoad],
+}
+
+type Check = Box<dyn FnMut(&Evidence<'_>) -> Result<u64, String>>;
+
+struct Rule {
+    name: &'static str,
+    statement: &'static str,
+    check: Check,
+}
+
+fn rule<I: Invariant + Default + 'static>() -> Rule {
+    let mut invariant = I::default();
+    Rule { name: I::NAME, statement: I::STATEMENT, check: Box::new(move |evidence| invariant.check(evidence)) }
+}
+
+/// Returns all invariants, in the order in which they are checked.
+fn rules() -> Vec<Rule> {
+    vec![
+        rule::<election_safety::ElectionSafety>(),
+        rule::<votes_are_kept::VotesAreKept>(),
+        rule::<log_matching::LogMatching>(),
+        rule::<leader_completeness::LeaderCompleteness>(),
+        rule::<state_agreement::StateAgreement>(),
+        rule::<requests_take_effect_once::RequestsTakeEffectOnce>(),
+        rule::<name_tree_is_consistent::NameTreeIsConsistent>(),
+        rule::<kept_files_have_rows::KeptFilesHaveRows>(),
+        rule::<retentions_hold::RetentionsHold>(),
+        rule::<indexes_match_records::IndexesMatchRecords>(),
+        rule::<usage_adds_up::UsageAddsUp>(),
+        rule::<locks_exclude_each_other::LocksExcludeEachOther>(),
+        rule::<versions_are_immutable::VersionsAreImmutable>(),
+        rule::<incarnations_rise::IncarnationsRise>(),
+        rule::<one_content_per_record::OneContentPerRecord>(),
+        rule::<counted_copies_are_durable::CountedCopiesAreDurable>(),
+        rule::<counted_copies_are_indexed::CountedCopiesAreIndexed>(),
+        rule::<copies_are_accounted_for::CopiesAreAccountedFor>(),
+        rule::<repair_keeps_copies::RepairKeepsCopies>(),
+        rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
+        rule::<acknowledged_data_spans_hosts::AcknowledgedDataSpansHosts>(),
+        rule::<stripes_keep_their_margin::StripesKeepTheirMargin>(),
+        rule::<quarantined_chunks_are_kept::QuarantinedChunksAreKept>(),
+        rule::<bounded_queues::BoundedQueues>(),
+    ]
+}
+
+/// Checks all invariants during one run.
+pub struct Invariants {
+    inspector: Inspector,
+    rules: Vec<Rule>,
+}
+
+impl Invariants {
+    pub fn new() -> Invariants {
+        Invariants { inspector: Inspector::default(), rules: rules() }
+    }
+
+    /// Returns the data that the last check has read.
+    pub fn view(&self) -> &ClusterView {
+        self.inspector.view()
+    }
+
+    /// Lets the check of votes start over, because a fault has restored an older log.
+    pub fn forget_votes(&mut self) {
+        let fresh = rule::<votes_are_kept::VotesAreKept>();
+        if let Some(rule) = self.rules.iter_mut().find(|rule| rule.name == fresh.name) {
+            *rule = fresh;
+        }
+    }
+
+    /// Returns the name and the statement of each invariant.
+    pub fn list() -> Vec<(&'static str, &'static str)> {
+        rules().into_iter().map(|rule| (rule.name, rule.statement)).collect()
+    }
+
+    /// Reads the data of all nodes, and describes each stored chunk that no file uses, and each surplus copy. Copies that a
+    /// fault has damaged are left out, because a store that loses its index does not know them any more. So are deleted
+    /// records, and abandoned ones on a disk that keeps holes: these stay until their segment is compacted.
+    pub fn find_garbage(
+        &mut self,
+        nodes: &[InspectedNode],
+        destroyed: &DestroyedCopies,
+    ) -> Result<Vec<String>, Failure> {
+        let view = self.inspector.inspect(nodes, InspectionDepth::Changes)?;
+        let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
+        let is_used = |node: &NodeId, key: &RecordKey| {
+            let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);
+            let copies = state.copies_wanted(key.chunk).unwrap_or(0);
+            known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= copies)
+        };
+        let mut garbage = Vec::new();
+        for (id, node) in &view.storage {
+            let keeps_holes = nodes.iter().any(|site| site.name == NodeName::storage(*id) && site.disk.keeps_holes());
+            let is_hole =
+                |condition| condition == RecordCondition::Dead || keeps_holes && condition == RecordCondition::Unsealed;
+            let records = node.records.values().filter(|record| !is_hole(record.condition));
+            let useless = records.filter(|record| {
+                !is_used(id, &record.key) && !state.tables.is_quarantined(record.key.chunk.blob.number)
+            });
+            for record in useless.filter(|record| !destroyed.contains(*id, &record.key)) {
+                garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
+            }
+        }
+        Ok(garbage)
+    }
+
+    /// Reads the data of all nodes and checks every invariant.
+    pub fn check(
+        &mut self,
+        nodes: &[InspectedNode],
+        depth: InspectionDepth,
+        truth: GroundTruth<'_>,
+        tally: &Tally,
+    ) -> Result<(), Failure> {
+        let evidence = Evidence { view: self.inspector.inspect(nodes, depth)?, truth };
+        for rule in &mut self.rules {
+            let facts = (rule.check)(&evidence).map_err(|detail| Failure::correctness(rule.name, detail))?;
+            tally.checked(rule.name, facts);
+        }
+        Ok(())
+    }
+}

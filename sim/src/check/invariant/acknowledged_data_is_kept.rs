@@ -1,0 +1,123 @@
+//! Acknowledged data is not lost.
+//!
+//! The fault model (`docs/PROMISES.md`) allows any crashes, power cuts, pauses and partitions. It also allows the
+//! permanent loss of W − 1 of the stores that hold a chunk, where W is the write quorum. So each chunk of an
+//! acknowledged file must have at least W undamaged copies on all durable disks together, minus one for each store on
+//! which the simulator destroyed the copy. Copies that the metadata does not list count too, because they can be found.
+//! The metadata must list the chunk and its checksum.
+//!
+//! During an election, the newest metadata state may not contain the latest acknowledged files yet. Then only the
+//! chunks that it contains are checked.
+
+use super::{Evidence, Invariant};
+use crate::check::oracle::AcknowledgedFile;
+use crate::cluster::inspect::NewestState;
+use dfs_core::id::ChunkIndex;
+use dfs_core::meta::KnownChunk;
+use dfs_engine::chunk_store::inspect::RecordKey;
+
+#[derive(Default)]
+pub(super) struct AcknowledgedDataIsKept;
+
+fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedFile) -> Result<u64, String> {
+    let mut facts = 0;
+    for index in (0..file.chunks).map(ChunkIndex) {
+        match file.blob.and_then(|blob| state.chunk(blob, index)) {
+            // Skip coded chunks, which `stripes-keep-their-margin` checks.
+            Some(known) if state.is_coded(known.chunk) => {}
+            Some(known) => check_chunk(evidence, known, file.write_quorum)?,
+            None if state.is_complete => {
+                return Err(format!("metadata does not know chunk {index} of {} at {}", file.name, state.applied));
+            }
+            None => continue,
+        }
+        facts += 1;
+    }
+    Ok(facts)
+}
+
+fn check_chunk(evidence: &Evidence<'_>, known: &KnownChunk, write_quorum: u8) -> Result<(), String> {
+    let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
+    let destroyed = evidence.truth.destroyed.count(&key);
+    let needed = usize::from(write_quorum).saturating_sub(destroyed);
+    let records = evidence.view.storage.values().filter_map(|node| node.records.get(&key));
+    let copies = records.filter(|record| record.whole() == Some(known.checksum)).count();
+    if copies >= needed {
+        return Ok(());
+    }
+    Err(format!(
+        "chunk {key} was acknowledged with {write_quorum} copies; {destroyed} were destroyed, and {copies} are left"
+    ))
+}
+
+impl Invariant for AcknowledgedDataIsKept {
+    const NAME: &'static str = "acknowledged-data-is-kept";
+    const STATEMENT: &'static str = "Each chunk of an acknowledged file has W durable copies, minus one for each store that lost its copy to a fault.";
+
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
+        let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        evidence.truth.acknowledged.iter().map(|file| check_file(evidence, state, file)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{TestEvidence, acknowledged, damaged, digest, key, record};
+    use super::*;
+    use crate::cluster::inspect::WholeRecords;
+    use dfs_core::id::NodeId;
+
+    fn check(test: &TestEvidence) -> Result<u64, String> {
+        AcknowledgedDataIsKept.check(&test.evidence())
+    }
+
+    /// A file of two chunks, the first with epoch 1 and the second with epoch 2.
+    fn test() -> TestEvidence {
+        let mut test = TestEvidence::new();
+        test.set_storage(1, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
+        test.set_storage(2, &[record(1, 0, 1, 7)]);
+        test.set_storage(3, &[record(1, 1, 2, 8)]);
+        test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2]), (key(1, 1, 2), 8, &[1, 3])]);
+        test.acknowledged = vec![acknowledged(1, 2)];
+        test
+    }
+
+    #[test]
+    fn an_acknowledged_chunk_needs_a_quorum_of_durable_copies() {
+        let mut test = test();
+        assert_eq!(check(&test).unwrap(), 2);
+        for wrong in [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]] {
+            test.set_storage(3, &wrong);
+            assert!(check(&test).is_err(), "{wrong:?}");
+        }
+        // Copies that the metadata does not list count too.
+        test.set_storage(2, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
+        assert!(check(&test).is_ok());
+    }
+
+    #[test]
+    fn only_destroyed_copies_may_be_missing() {
+        let mut test = test();
+        let before = WholeRecords::from([(key(1, 1, 2), digest(8))]);
+        test.set_storage(3, &[]);
+        test.destroyed.record(NodeId(3), &before, &WholeRecords::new());
+        assert!(check(&test).is_ok());
+        test.set_storage(1, &[record(1, 0, 1, 7)]);
+        assert!(check(&test).is_err(), "one store was destroyed, and two copies are gone");
+        test.destroyed.record(NodeId(1), &before, &WholeRecords::new());
+        assert!(check(&test).is_ok(), "beyond the fault model");
+        test.set_storage(2, &[]);
+        assert!(check(&test).is_err(), "the loss of one chunk does not excuse that of another");
+    }
+
+    #[test]
+    fn a_complete_state_has_every_acknowledged_chunk() {
+        let mut test = test();
+        test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
+        assert!(check(&test).is_err());
+        test.view.newest_state.as_mut().unwrap().is_complete = false;
+        assert_eq!(check(&test).unwrap(), 1);
+        test.view.newest_state = None;
+        assert_eq!(check(&test).unwrap(), 0);
+    }
+}

@@ -1,0 +1,154 @@
+//! No two sessions have conflicting locks, and the tables of sessions and claims agree.
+//!
+//! A claim that its session does not list would outlast the session, and block its file for ever. A file that only claims keep
+//! would never be freed without one. The check decides conflicts itself, without the production code.
+
+use super::{Evidence, Invariant};
+use crate::cluster::inspect::StateTables;
+use dfs_core::id::{InodeId, SessionId};
+use dfs_core::meta::inspect::InodePlace;
+use dfs_core::wire::metadata::{Lock, LockMode};
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub(super) struct LocksExcludeEachOther {
+    /// The sessions at the last check, including expired sessions that could be resumed.
+    sessions: BTreeSet<SessionId>,
+    /// The id for the next session at the last check.
+    next: Option<SessionId>,
+}
+
+fn conflict(one: &Lock, other: &Lock) -> bool {
+    let overlaps = one.range.start.max(other.range.start) < one.range.end.min(other.range.end);
+    overlaps && one.kind == other.kind && (one.mode, other.mode) != (LockMode::Shared, LockMode::Shared)
+}
+
+/// Returns the number of locks.
+fn check_locks(tables: &StateTables) -> Result<u64, String> {
+    let mut count = 0;
+    for (inode, claims) in &tables.claims {
+        let locks = || claims.0.iter().flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)));
+        for (session, lock) in locks() {
+            if let Some(other) = locks().find(|other| other.0 < session && conflict(lock, other.1)) {
+                return Err(format!("file {inode} has both {other:?} and {:?}", (session, lock)));
+            }
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+/// Checks that files and sessions list the same claims, and that each held file has one. Returns the number of claims.
+fn check_claims(tables: &StateTables) -> Result<u64, String> {
+    let mut claims = BTreeSet::new();
+    for (inode, of_file) in &tables.claims {
+        if of_file.0.is_empty() || of_file.0.keys().any(|session| !tables.sessions.contains_key(session)) {
+            return Err(format!("file {inode} has {of_file:?}, and the sessions are {:?}", tables.sessions.keys()));
+        }
+        claims.extend(of_file.0.keys().map(|session| (*session, *inode)));
+    }
+    if let Some((session, inode)) = claims.symmetric_difference(&tables.claimed_by).next() {
+        return Err(format!("only one of session {session} and file {inode} lists their claim"));
+    }
+    for (session, record) in &tables.sessions {
+        let files = claims.range((*session, InodeId(0))..=(*session, InodeId(u64::MAX))).count();
+        if files != record.files as usize {
+            return Err(format!("session {session} claims {files} files, and counts {}", record.files));
+        }
+    }
+    let mut held = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
+    match held.find(|(inode, _)| !tables.claims.contains_key(inode)) {
+        Some((inode, _)) => Err(format!("file {inode} is held, and no session claims it")),
+        None => Ok(claims.len() as u64),
+    }
+}
+
+impl LocksExcludeEachOther {
+    /// Checks the counter of sessions, and that no ended session returns. Returns the number of sessions.
+    fn check_sessions(&mut self, tables: &StateTables) -> Result<u64, String> {
+        let (count, next) = (tables.sessions.len() as u64, tables.counters.next_session);
+        if count != tables.counters.sessions {
+            return Err(format!("there are {count} sessions, and {} are counted", tables.counters.sessions));
+        }
+        if let Some(session) = tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session)) {
+            return Err(format!("session {session} runs and has expired"));
+        }
+        let new = self.next.replace(next).unwrap_or(SessionId(0))..next;
+        let known = std::mem::replace(
+            &mut self.sessions,
+            tables.sessions.keys().chain(&tables.expired_sessions).copied().collect(),
+        );
+        match self.sessions.difference(&known).find(|session| !new.contains(session)) {
+            Some(session) => Err(format!("session {session} is new, but new ids are {new:?}")),
+            None => Ok(count),
+        }
+    }
+}
+
+impl Invariant for LocksExcludeEachOther {
+    const NAME: &'static str = "locks-exclude-each-other";
+    const STATEMENT: &'static str =
+        "No two sessions have conflicting locks. Each claim belongs to a session, and each held file is claimed.";
+
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
+        let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        Ok(self.check_sessions(&state.tables)? + check_claims(&state.tables)? + check_locks(&state.tables)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::TestEvidence;
+    use super::super::tests::state::{DELETED, FILE};
+    use super::*;
+    use dfs_core::limit::SESSION_SLOTS;
+    use dfs_core::meta::inspect::SessionRecord;
+    use dfs_core::time::FileTime;
+    use dfs_core::wire::metadata::LockKind::{self, Flock, Record};
+    use dfs_core::wire::metadata::LockMode::{Exclusive, Shared};
+    use std::ops::Range;
+
+    /// Opens a session that has one lock on [`FILE`].
+    fn open(state: &mut StateTables, id: u64, kind: LockKind, mode: LockMode, range: Range<u64>) {
+        let (id, user, label) = (SessionId(id), String::new(), String::new());
+        let (opened, slots) = (FileTime(0), [0; SESSION_SLOTS]);
+        let record = SessionRecord { user, is_privileged: true, label, opened, files: 1, locks: 1, slots };
+        state.sessions.insert(id, record);
+        state.claims.entry(FILE).or_default().0.insert(id, vec![Lock { kind, mode, range, process: 1 }]);
+        state.claimed_by.insert((id, FILE));
+        state.counters.sessions += 1;
+        state.counters.next_session = state.counters.next_session.max(SessionId(id.0 + 1));
+    }
+
+    /// Returns true if the invariant fails after this change to a state in which session 2 has a shared lock.
+    fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        let (mut invariant, mut test) = (LocksExcludeEachOther::default(), TestEvidence::consistent());
+        test.change_tables(|state| open(state, 2, Record, Shared, 0..10));
+        assert!(invariant.check(&test.evidence()).unwrap() > 0);
+        test.change_tables(change);
+        invariant.check(&test.evidence()).is_err()
+    }
+
+    #[test]
+    fn an_exclusive_lock_overlaps_no_other_of_its_kind() {
+        let conflicts = |kind, mode, range| fails(|state| open(state, 3, kind, mode, range));
+        assert!(conflicts(Record, Exclusive, 9..20));
+        assert!(!conflicts(Record, Exclusive, 10..20) && !conflicts(Record, Shared, 0..10));
+        assert!(!conflicts(Flock, Exclusive, 0..10));
+    }
+
+    #[test]
+    fn sessions_and_files_agree_about_claims() {
+        assert!(fails(|state| state.claims.clear()) && fails(|state| state.claimed_by.clear()));
+        assert!(fails(|state| state.sessions.values_mut().for_each(|session| session.files = 0)));
+        assert!(fails(|state| state.counters.sessions = 2));
+        assert!(fails(|state| (state.sessions.clear(), state.counters.sessions = 0)));
+        assert!(fails(|state| open(state, 1, Record, Shared, 0..10)), "an ended session returns");
+    }
+
+    #[test]
+    fn a_held_file_is_claimed() {
+        let holds = |inode| fails(|state| state.inode_mut(inode).place = InodePlace::Held(Default::default()));
+        assert!(!holds(FILE) && holds(DELETED));
+    }
+}

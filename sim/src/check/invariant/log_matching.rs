@@ -1,0 +1,120 @@
+//! If two Raft logs have one entry in common, all earlier entries are equal too.
+//!
+//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 3 and §5.3: *Log Matching: if two logs contain an entry with
+//! the same index and term, then the logs are identical in all entries up through the given index.* As in the paper,
+//! this is checked by induction: each time an entry is found in any log, it must have the same hash and the same
+//! preceding entry. That also rules out gaps.
+
+use super::{Evidence, Invariant};
+use crate::cluster::inspect::MetadataNodeView;
+use dfs_core::checksum::Digest;
+use dfs_engine::raft::inspect::{LogPlace, StoredEntry};
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(super) struct LogMatching {
+    entries: BTreeMap<LogPlace, SeenEntry>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SeenEntry {
+    hash: Digest,
+    /// The preceding log entry. `None` until a log has shown it.
+    before: Option<LogPlace>,
+}
+
+impl LogMatching {
+    fn add(&mut self, node: &MetadataNodeView, before: Option<LogPlace>, entry: &StoredEntry) -> Result<(), String> {
+        if let Some(before) = before
+            && (before.index + 1 != entry.place.index || before.term > entry.place.term)
+        {
+            return Err(format!("in the log of {}, {} follows {before}", node.name, entry.place));
+        }
+        let seen = self.entries.entry(entry.place).or_insert(SeenEntry { hash: entry.hash, before });
+        if seen.hash != entry.hash {
+            return Err(format!("{} has another {} than was seen before", node.name, entry.place));
+        }
+        if let (Some(seen), Some(before)) = (seen.before, before)
+            && seen != before
+        {
+            let (name, place) = (&node.name, entry.place);
+            return Err(format!(
+                "in the log of {name}, {place} follows {before}; elsewhere or earlier it followed {seen}"
+            ));
+        }
+        seen.before = seen.before.or(before);
+        Ok(())
+    }
+}
+
+impl Invariant for LogMatching {
+    const NAME: &'static str = "log-matching";
+    const STATEMENT: &'static str =
+        "Metadata logs that have the same entry at one index and term are equal in everything before it.";
+
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
+        let mut facts = 0;
+        for node in evidence.view.metadata.values() {
+            for (number, entry) in node.entries.iter().enumerate().skip(node.first_new) {
+                let before = match number.checked_sub(1) {
+                    Some(before) => node.entries.get(before).map(|entry| entry.place),
+                    // While a snapshot is being installed there may be a gap between the purged entries and the log.
+                    None => node.purged.filter(|purged| purged.index + 1 == entry.place.index),
+                };
+                self.add(node, before, entry)?;
+                facts += 1;
+            }
+        }
+        Ok(facts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{TestEvidence, metadata};
+    use super::*;
+
+    fn check(test: &TestEvidence) -> Result<u64, String> {
+        LogMatching::default().check(&test.evidence())
+    }
+
+    #[test]
+    fn logs_may_differ_after_their_common_entries() {
+        let mut test = TestEvidence::new();
+        test.set_metadata(1, metadata(&[(1, 1), (1, 2), (2, 3)]));
+        test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3), (3, 4)]));
+        assert_eq!(check(&test).unwrap(), 7);
+        // A log without common entries may be completely different.
+        test.set_metadata(3, metadata(&[(4, 1), (5, 2)]));
+        assert!(check(&test).is_ok());
+    }
+
+    #[test]
+    fn a_common_entry_must_follow_the_same_entry() {
+        let mut test = TestEvidence::new();
+        test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
+        test.set_metadata(2, metadata(&[(1, 1), (2, 2), (3, 3)]));
+        assert!(check(&test).is_err());
+        test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3)]).with_hash(2, 99));
+        assert!(check(&test).is_err());
+    }
+
+    #[test]
+    fn the_last_purged_entry_counts_as_predecessor() {
+        let mut test = TestEvidence::new();
+        test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
+        test.set_metadata(2, metadata(&[(3, 3)]).with_purged(1, 2));
+        assert!(check(&test).is_ok());
+        test.set_metadata(2, metadata(&[(3, 3)]).with_purged(2, 2));
+        assert!(check(&test).is_err());
+    }
+
+    #[test]
+    fn a_log_has_no_gap_and_terms_never_fall() {
+        let mut test = TestEvidence::new();
+        test.set_metadata(1, metadata(&[(1, 1), (1, 3)]));
+        assert!(check(&test).is_err());
+        test.set_metadata(1, metadata(&[(2, 1), (1, 2)]));
+        assert!(check(&test).is_err());
+    }
+}

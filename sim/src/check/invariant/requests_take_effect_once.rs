@@ -1,0 +1,343 @@
+//! A user's request takes effect only once, however often the client repeats it.
+//!
+//! Repeated requests to create or allocate an upload have no further effect, because they carry a nonce, a blob number and an epoch.
+//! Commits, deletions, moves, links and administrative requests carry a request id, and the metadata keeps the reply for a while. All
+//! commits of one write have the same id, even if they differ. If a request were executed again, it would get a new reply. So kept
+//! replies must not change, and every revision, deletion and further name of a file must have a reply of its own.
+//!
+//! The metadata drops old replies and those for which there is no room, and records up to which time replies were
+//! dropped. The check ignores requests before that time. It also ignores changes of directories, and deletions in buckets with
+//! versioning: these name their version, so a repetition has no effect, and the lifecycle makes them without a request.
+
+use super::{Evidence, Invariant};
+use crate::cluster::inspect::StateTables;
+use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
+use dfs_core::meta::Outcome;
+use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord};
+use dfs_core::name::NameBytes;
+use dfs_core::time::{ClusterTime, FileTime};
+use dfs_core::wire::metadata::{Committed, KeeperFate, ListEntry, MovedName, RemovalReason};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct RequestsTakeEffectOnce {
+    /// Every reply that the metadata has ever kept, by request id.
+    replies: BTreeMap<RequestId, RequestRecord>,
+    /// These requests by the time of their execution.
+    executed: BTreeSet<(ClusterTime, RequestId)>,
+    /// The request that has caused each effect.
+    causes: BTreeMap<Effect, RequestId>,
+    /// The nonce of each blob that was open at the last check.
+    open: BTreeMap<BlobNumber, UploadNonce>,
+    /// The blob that each upload has stored.
+    stored: BTreeMap<UploadNonce, BlobNumber>,
+    /// The names of each file at the last check, each with its directory.
+    names: BTreeMap<InodeId, Vec<(InodeId, NameBytes)>>,
+    /// The counters at the last check.
+    counters: Counters,
+}
+
+/// A change that only one request can cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Commit(Revision),
+    /// The removal of a name that has given this ctime to a file.
+    Deletion(InodeId, FileTime),
+}
+
+/// What the replies say that were added since the last check.
+#[derive(Default)]
+struct NewReplies {
+    /// The time of each deletion, and its file. The reply to a deletion of many files does not name them.
+    deletions: Vec<(ClusterTime, Option<InodeId>)>,
+    /// The names that moves and links have given to files, without their directories.
+    names: BTreeSet<(InodeId, NameBytes)>,
+    /// The times of the completions of multipart uploads.
+    completions: Vec<ClusterTime>,
+}
+
+impl NewReplies {
+    /// Adds a reply. Returns its effect if that can be identified.
+    fn add(&mut self, at: ClusterTime, outcome: Outcome) -> Option<Effect> {
+        match outcome {
+            // Merges and commits that change no bytes make no revision.
+            Outcome::CheckedCommit(Committed { file, previous, .. }) if previous != Some(file.revision()) => {
+                return Some(Effect::Commit(file.revision()));
+            }
+            Outcome::DeleteFile(file) => {
+                self.deletions.push((at, Some(file.inode)));
+                return Some(Effect::Deletion(file.inode, file.changed));
+            }
+            Outcome::DeleteFiles(deleted) => {
+                self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
+            }
+            Outcome::DeleteObjects(results) => self.deletions.extend(results.iter().flatten().map(|_| (at, None))),
+            Outcome::GiveUpKeeper(given_up) if given_up.fate == KeeperFate::Deleted => {
+                self.deletions.push((at, Some(given_up.place.inode)));
+            }
+            Outcome::CompleteMultipart(_) => self.completions.push(at),
+            Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
+                self.names.insert((file.inode, file.name.base().into()));
+            }
+            Outcome::ExchangeNames(entries) => {
+                for entry in entries {
+                    if let ListEntry::File(file) = entry {
+                        self.names.insert((file.inode, file.name.base().into()));
+                    }
+                }
+            }
+            _ => {}
+        }
+        None
+    }
+}
+
+impl RequestsTakeEffectOnce {
+    fn add_replies(&mut self, tables: &StateTables) -> Result<NewReplies, String> {
+        let mut new = NewReplies::default();
+        for (request, record) in &tables.requests {
+            match self.replies.entry(*request) {
+                Entry::Vacant(vacant) => vacant.insert(record.clone()),
+                Entry::Occupied(known) if known.get() == record => continue,
+                Entry::Occupied(known) => {
+                    let [before, now] = [known.get(), record].map(|record| (record.at, record.outcome()));
+                    return Err(format!("the reply to request {request} was {before:?}, and is {now:?}"));
+                }
+            };
+            self.executed.insert((record.at, *request));
+            let outcome = record.outcome().ok_or_else(|| format!("the reply to request {request} is damaged"))?;
+            if let Some(effect) = new.add(record.at, outcome)
+                && let Some(other) = self.causes.insert(effect, *request)
+            {
+                return Err(format!("{effect:?} was caused by request {other}, and again by {request}"));
+            }
+        }
+        let mut recent = self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
+        match recent.find(|(_, request)| !tables.requests.contains_key(request)) {
+            Some((at, request)) => {
+                Err(format!("the reply to request {request} from {} ms was dropped too early", at.0))
+            }
+            None => Ok(new),
+        }
+    }
+
+    /// Checks that each file that was deleted since the last check has a reply of its own, from the same time.
+    fn check_deletions(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
+        for (key, record) in tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash) {
+            let is_version = tables.objects.versioned().any(|bucket| record.marked.0.contains(&bucket.directory));
+            let is_deleted =
+                !is_version && record.origin.as_ref().is_some_and(|it| it.reason == RemovalReason::Deleted);
+            let (TrashItem::Entry(EntryTarget::File(file)), true) = (record.item, is_deleted) else { continue };
+            let find = |named| new.deletions.iter().position(|deletion| *deletion == (key.at, named));
+            match find(Some(file)).or_else(|| find(None)) {
+                Some(reply) => drop(new.deletions.swap_remove(reply)),
+                None if key.at < tables.counters.forgotten_before => {}
+                None => return Err(format!("file {file} was deleted at {} ms, and there is no such reply", key.at.0)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each revision since the last check has a reply.
+    fn check_commits(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
+        let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
+        for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
+            // The reply to a completion does not name the revision.
+            if version.record.object.as_ref().is_some_and(|object| object.upload.is_some())
+                && let Some(reply) = new.completions.iter().position(|at| *at == version.record.stored_at)
+            {
+                new.completions.swap_remove(reply);
+                continue;
+            }
+            let commits = tables.changes_of(version.id).map(|change| change.before);
+            for commit in commits.chain([version.record.created, version.record.commit]).filter(is_new) {
+                let revision = Revision { inode: version.id.inode, commit };
+                if !self.causes.contains_key(&Effect::Commit(revision)) {
+                    return Err(format!("revision {revision} exists, and there is no reply to its commit"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that there is a reply to a move or a link for each name that a known file has got. `replies` is `None` if some may
+    /// have been dropped.
+    fn check_names(&mut self, tables: &StateTables, replies: Option<&NewReplies>) -> Result<(), String> {
+        self.names.retain(|file, _| tables.inodes.contains_key(file));
+        // An older version gets its name back when the newer ones are deleted.
+        let is_plain = |version: &VersionRecord| version.object.as_ref().is_none_or(|object| !object.has_id);
+        for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some_and(is_plain)) {
+            let (now, before) = (|| names_of(tables, *file, record), self.names.get(file));
+            if before.is_some_and(|before| now().eq(before.iter().map(|(directory, name)| (*directory, name)))) {
+                continue;
+            }
+            let now: Vec<_> = now().map(|(directory, name)| (directory, name.clone())).collect();
+            for (_, name) in now.iter().filter(|name| before.is_some_and(|before| !before.contains(name))) {
+                if replies.is_some_and(|replies| !replies.names.contains(&(*file, name.clone()))) {
+                    return Err(format!(
+                        "file {file} has got the name {name:?}, and there is no reply to such a request"
+                    ));
+                }
+            }
+            self.names.insert(*file, now);
+        }
+        Ok(())
+    }
+
+    /// Checks that no upload has stored two blobs.
+    fn check_uploads(&mut self, tables: &StateTables) -> Result<(), String> {
+        let open = tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
+        for (blob, nonce) in std::mem::replace(&mut self.open, open) {
+            if tables.blobs.get(&blob).is_some_and(|record| matches!(record.state, BlobState::Stored { .. }))
+                && let Some(other) = self.stored.insert(nonce, blob)
+            {
+                return Err(format!("one upload has stored both blob {other} and blob {blob}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the names of a file, each with its directory.
+fn names_of<'t>(
+    tables: &'t StateTables,
+    file: InodeId,
+    record: &'t InodeRecord,
+) -> impl Iterator<Item = (InodeId, &'t NameBytes)> {
+    let others = (record.links() > 1).then(|| tables.links.range((file, InodeId(0), NameBytes::default())..));
+    let others = others.into_iter().flatten().take_while(move |link| link.0 == file);
+    let first = record.first_link().map(|link| (link.directory, &link.component));
+    first.into_iter().chain(others.map(|(_, directory, name)| (*directory, name)))
+}
+
+impl Invariant for RequestsTakeEffectOnce {
+    const NAME: &'static str = "requests-take-effect-once";
+    const STATEMENT: &'static str =
+        "A user's request takes effect once, and the reply that is kept for it never changes.";
+
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
+        let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        let tables = &*state.tables;
+        let mut new = self.add_replies(tables)?;
+        let has_all_replies = self.counters.time >= tables.counters.forgotten_before;
+        self.check_deletions(tables, &mut new)?;
+        if has_all_replies {
+            self.check_commits(tables, &mut new)?;
+        }
+        self.check_names(tables, has_all_replies.then_some(&new))?;
+        self.check_uploads(tables)?;
+        self.counters = tables.counters.clone();
+        Ok((tables.requests.len() + tables.inodes.len()) as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::TestEvidence;
+    use super::super::tests::state::{
+        DELETED, DIRECTORY, FILE, blob, committed, extent, info, linked, reply, trash_key,
+    };
+    use super::*;
+    use dfs_core::meta::inspect::{TrashKey, TrashRecord, UploadRecord};
+
+    /// Returns true if the invariant fails after this change to a consistent state.
+    fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        let mut invariant = RequestsTakeEffectOnce::default();
+        let mut test = TestEvidence::consistent();
+        assert!(invariant.check(&test.evidence()).unwrap() > 0);
+        test.change_tables(|state| state.counters.time = ClusterTime(2_000));
+        assert!(invariant.check(&test.evidence()).is_ok());
+        test.change_tables(change);
+        invariant.check(&test.evidence()).is_err()
+    }
+
+    /// Like [`fails`], if requests with these outcomes were executed at 2,000 ms.
+    fn fails_with<R>(outcomes: &[Outcome], change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        fails(|state| {
+            state.requests.extend((10..).zip(outcomes).map(|(id, outcome)| (RequestId(id), reply(2_000, outcome))));
+            change(state)
+        })
+    }
+
+    #[test]
+    fn a_kept_reply_never_changes() {
+        assert!(fails(|state| state.requests.get_mut(&RequestId(4)).unwrap().at = ClusterTime(1_500)));
+        assert!(fails(|state| state.requests.insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
+        assert!(fails(|state| state.requests.clear()));
+        assert!(!fails(|state| {
+            state.requests.clear();
+            state.counters.forgotten_before = ClusterTime(1_001);
+        }));
+    }
+
+    #[test]
+    fn two_requests_cannot_have_the_same_effect() {
+        assert!(fails_with(&[Outcome::DeleteFile(info(DELETED, "e", 2))], |_| ()));
+        assert!(fails_with(&[committed(FILE, 3)], |_| ()));
+        let file = info(FILE, "a", 3);
+        assert!(!fails_with(
+            &[Outcome::CheckedCommit(Committed {
+                previous: Some(file.revision()),
+                file,
+                crowded: Vec::new(),
+                object: None
+            })],
+            |_| ()
+        ));
+    }
+
+    #[test]
+    fn each_revision_needs_a_reply() {
+        let edits = |state: &mut StateTables| {
+            state.change(FILE, 4, &[extent(1..100, (1, 1), 3)], &[]);
+            state.change(FILE, 5, &[extent(2..100, (1, 2), 3)], &[]);
+        };
+        assert!(!fails_with(&[committed(FILE, 4), committed(FILE, 5)], edits));
+        assert!(fails_with(&[committed(FILE, 4)], edits) && fails_with(&[committed(FILE, 5)], edits));
+    }
+
+    #[test]
+    fn each_deletion_needs_a_reply() {
+        let deletes = |at, count: u64| {
+            move |state: &mut StateTables| {
+                let record = TrashRecord {
+                    item: TrashItem::Entry(EntryTarget::File(FILE)),
+                    ..state.trash[&trash_key(0)].clone()
+                };
+                for number in 2..2 + count {
+                    state.trash.insert(TrashKey { at: ClusterTime(at), number, ..trash_key(0) }, record.clone());
+                }
+            }
+        };
+        let (one, listed) = ([Outcome::DeleteFile(info(FILE, "a", 3))], [Outcome::DeleteFiles(vec![false, true])]);
+        assert!(!fails_with(&one, deletes(2_000, 1)) && !fails_with(&listed, deletes(2_000, 1)));
+        assert!(fails_with(&one, deletes(2_000, 2)) && fails_with(&listed, deletes(2_000, 2)));
+        assert!(fails_with(&[], deletes(2_000, 1)) && fails_with(&one, deletes(2_001, 1)));
+    }
+
+    #[test]
+    fn moves_and_links_need_a_reply() {
+        let named = |inode| move |state: &mut StateTables| state.inode_mut(inode).place = linked(DIRECTORY, "new");
+        let moved = |name| [Outcome::MoveName(MovedName::File(info(FILE, name, 3)))];
+        assert!(!fails_with(&moved("d/new"), named(FILE)));
+        assert!(fails_with(&[], named(FILE)) && fails_with(&moved("d/other"), named(FILE)));
+        assert!(!fails_with(&[Outcome::MakeLink(ListEntry::File(info(DELETED, "d/new", 2)))], named(DELETED)));
+        assert!(fails_with(&moved("d/new"), named(DELETED)));
+    }
+
+    #[test]
+    fn an_upload_stores_one_blob() {
+        let (mut invariant, mut test) = (RequestsTakeEffectOnce::default(), TestEvidence::consistent());
+        let stored = || blob(BlobState::Stored { length: 1, first_user: None });
+        assert!(invariant.check(&test.evidence()).is_ok());
+        test.change_tables(|state| {
+            state.blobs.insert(BlobNumber(2), stored());
+            let again = UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
+            state.uploads.insert(UploadNonce(2), again);
+        });
+        assert!(invariant.check(&test.evidence()).is_ok(), "a late duplicate may open an upload");
+        test.change_tables(|state| state.blobs.insert(BlobNumber(9), stored()));
+        assert!(invariant.check(&test.evidence()).is_err());
+    }
+}

@@ -1,0 +1,180 @@
+//! Each sum of usage is what the records give.
+//!
+//! The metadata changes sums only by differences, and no command repairs them. So one missed difference would make `du` and
+//! quotas wrong for ever. The check adds up the records itself, without the production code.
+
+use super::{Evidence, Invariant};
+use crate::cluster::inspect::StateTables;
+use dfs_core::id::InodeId;
+use dfs_core::limit::{CHUNKS_PER_GROUP, DEPTH_MAX};
+use dfs_core::meta::inspect::{
+    Amount, BlobState, Charges, InodePlace, InodeRecord, KeptItem, MarkedDirectories, Retention, TrashItem, TreeUsage,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+#[derive(Default)]
+pub(super) struct UsageAddsUp;
+
+/// The sums that the records give.
+#[derive(Default)]
+struct Recount {
+    usage: BTreeMap<InodeId, TreeUsage>,
+    subdirectories: BTreeSet<(InodeId, InodeId)>,
+    charges: BTreeMap<InodeId, Charges>,
+    unreported: BTreeMap<String, u64>,
+}
+
+impl Recount {
+    fn of(tables: &StateTables) -> Recount {
+        let mut recount = Recount::default();
+        recount.add_inodes(tables);
+        recount.add_trash(tables);
+        recount.add_rows(tables);
+        recount.add_uploads(tables);
+        recount
+    }
+
+    fn add_below(&mut self, tables: &StateTables, directory: InodeId, own: TreeUsage) {
+        let parent = |directory: &InodeId| Some(tables.inodes.get(directory)?.first_link()?.directory);
+        for above in std::iter::successors(Some(directory), parent).take(DEPTH_MAX + 1) {
+            *self.usage.entry(above).or_default() += own;
+        }
+    }
+
+    fn charge(&mut self, marked: &MarkedDirectories, bytes: u64, part: fn(&mut Charges) -> &mut Amount) {
+        for directory in &marked.0 {
+            *part(self.charges.entry(*directory).or_default()) += Amount { bytes: bytes.into(), files: 1 };
+        }
+    }
+
+    fn add_inodes(&mut self, tables: &StateTables) {
+        for (id, record) in &tables.inodes {
+            if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
+                self.charge(marked, record.stored_bytes(), |charges| &mut charges.held);
+            }
+            let (Some(first), mut own) = (record.first_link(), TreeUsage::default()) else { continue };
+            if let Some(version) = record.version() {
+                (own.files, own.linked) = (1, (record.links() > 1).into());
+                (own.bytes, own.stored_bytes) = (version.size.into(), record.stored_bytes().into());
+                *own.unused_bytes = record.unused_bytes().into();
+            } else {
+                (own.directories, own.marked) = (1, record.is_marked().into());
+                self.subdirectories.insert((first.directory, *id));
+            }
+            self.add_below(tables, first.directory, own);
+        }
+        for (_, directory, _) in &tables.links {
+            self.add_below(tables, *directory, TreeUsage { files: 1, linked: 1, ..TreeUsage::default() });
+        }
+    }
+
+    /// Each delete marker and each multipart upload counts as a held file without bytes.
+    fn add_rows(&mut self, tables: &StateTables) {
+        let markers = tables.objects.kept.values().filter_map(|row| match &row.item {
+            KeptItem::Marker { marked, .. } => Some(marked),
+            KeptItem::File(_) => None,
+        });
+        for marked in markers.chain(tables.objects.multiparts.values().map(|upload| &upload.marked)) {
+            self.charge(marked, 0, |charges| &mut charges.held);
+        }
+    }
+
+    fn add_trash(&mut self, tables: &StateTables) {
+        for (key, record) in &tables.trash {
+            let bytes = match record.item {
+                TrashItem::Entry(target) => {
+                    let kept = tables.inodes.get(&target.inode()).filter(|it| it.place == InodePlace::Trash(*key));
+                    kept.map_or(0, InodeRecord::stored_bytes)
+                }
+                TrashItem::Version(id) => {
+                    tables.old_versions.get(&id).map_or(0, |old| old.version.totals().stored_bytes)
+                }
+                TrashItem::Change(_) => 0,
+            };
+            match key.retention {
+                Retention::Grace | Retention::Brief => self.charge(&record.marked, bytes, |charges| &mut charges.trash),
+                Retention::Purged | Retention::Expired => {
+                    self.charge(&record.marked, bytes, |charges| &mut charges.purged)
+                }
+            }
+        }
+    }
+
+    fn add_uploads(&mut self, tables: &StateTables) {
+        for upload in tables.uploads.values() {
+            let Some(blob) = tables.blobs.get(&upload.blob) else { continue };
+            let BlobState::Open(open) = &blob.state else { continue };
+            let (chunk, full) = (u64::from(blob.chunk_size.bytes()), open.reported - u64::from(open.short.is_some()));
+            let reported = full * chunk + open.short.map_or(0, |short| u64::from(short.length));
+            // Storage nodes may have reported chunks since the upload was charged. Each chunk counts somewhere.
+            let (announced, placed) =
+                (upload.size_hint.unwrap_or(0), u64::from(open.groups * CHUNKS_PER_GROUP) * chunk);
+            let reserved = upload.charge.reserved_bytes.clamp(announced, reported.max(announced));
+            self.charge(&upload.marked, reserved, |charges| &mut charges.reserved);
+            let uncovered = placed.saturating_sub(reserved.next_multiple_of(chunk).min(open.reported * chunk));
+            let unreported = upload.charge.unreported_bytes.clamp(uncovered, placed);
+            if unreported > 0 {
+                *self.unreported.entry(upload.user.clone()).or_default() += unreported;
+            }
+        }
+    }
+}
+
+/// Returns the number of rows, or an error that names the first one that differs.
+fn compare<K: Ord + Debug, V: PartialEq + Debug>(
+    what: &str,
+    stored: &BTreeMap<K, V>,
+    derived: &BTreeMap<K, V>,
+) -> Result<u64, String> {
+    match stored.keys().chain(derived.keys()).find(|key| stored.get(key) != derived.get(key)) {
+        Some(key) => {
+            Err(format!("{what} {key:?}: {:?} is stored, and the records give {:?}", stored.get(key), derived.get(key)))
+        }
+        None => Ok(stored.len() as u64),
+    }
+}
+
+fn check_tables(tables: &StateTables) -> Result<u64, String> {
+    let recount = Recount::of(tables);
+    if let Some((parent, directory)) = tables.subdirectories.symmetric_difference(&recount.subdirectories).next() {
+        return Err(format!("only one of the index and the inode says that directory {directory} is in {parent}"));
+    }
+    Ok(compare("usage of directory", &tables.usage, &recount.usage)?
+        + compare("charges of directory", &tables.charges, &recount.charges)?
+        + compare("unreported bytes of", &tables.unreported, &recount.unreported)?)
+}
+
+impl Invariant for UsageAddsUp {
+    const NAME: &'static str = "usage-adds-up";
+    const STATEMENT: &'static str =
+        "The usage of each directory, its reservations and its trash are the sums that the records give.";
+
+    fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
+        let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        check_tables(&state.tables)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::invariant::tests::state::{DIRECTORY, FILE, consistent};
+
+    fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        let mut state = consistent();
+        change(&mut state);
+        check_tables(&state).is_err()
+    }
+
+    #[test]
+    fn a_sum_that_drifts_is_noticed() {
+        let marked = || MarkedDirectories(vec![DIRECTORY]);
+        assert!(!fails(|_| ()));
+        assert!(fails(|state| state.usage.values_mut().for_each(|usage| usage.stored_bytes += 1)));
+        assert!(fails(|state| state.usage.remove(&DIRECTORY)) && fails(|state| state.inodes.remove(&FILE)));
+        assert!(fails(|state| state.subdirectories.clear()) && fails(|state| state.unreported.clear()));
+        assert!(fails(|state| state.uploads.values_mut().for_each(|upload| upload.marked = marked())));
+        assert!(fails(|state| state.trash.values_mut().for_each(|item| item.marked = marked())));
+    }
+}

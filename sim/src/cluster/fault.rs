@@ -1,0 +1,197 @@
+//! The faults that the simulator injects into a cluster.
+//!
+//! Stories, which are scripted tests, name each fault. The `life` scenario chooses faults at random.
+//! [`TestCluster`](crate::cluster::test_cluster::TestCluster) injects and undoes them.
+
+use dfs_core::id::NodeName;
+use std::fmt;
+
+/// A kind of fault that the simulator can inject. [`FaultKind::sentence`] describes the effect of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    Crash,
+    PowerCut,
+    CutSync,
+    Blackout,
+    Stop,
+    Pause,
+    Isolate,
+    CutOff,
+    Unplug,
+    Mute,
+    LostReplies,
+    SlowLink,
+    BadLink,
+    NarrowLink,
+    Starved,
+    SlowDisk,
+    StallingDisk,
+    SlowSync,
+    HungSync,
+    FullDisk,
+    FilledDisk,
+    FailingSync,
+    FailingReads,
+    ShortReads,
+    Rot,
+    LostSegment,
+    ClockJump,
+    NewAddress,
+    OlderDisk,
+    OlderLog,
+    Cloned,
+    RottenSnapshot,
+    EmptyDisk,
+    DamagedStores,
+    BadSector,
+    TaskPanic,
+}
+
+/// All kinds of faults in the order of the enum, each with its name in reports and its effect.
+const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
+    (FaultKind::Crash, "crash", "A node is killed, as by SIGKILL. Everything that it wrote stays."),
+    (FaultKind::PowerCut, "power-cut", "A machine loses its power. Unsynced data is lost, torn or kept."),
+    (FaultKind::CutSync, "cut-sync", "A machine loses its power in the middle of its next fsync."),
+    (FaultKind::Blackout, "blackout", "All machines lose their power at the same moment."),
+    (FaultKind::Stop, "stop", "A node is stopped, as by SIGTERM, and started again later."),
+    (FaultKind::Pause, "pause", "A node or a user is suspended, as by SIGSTOP, and resumed later."),
+    (FaultKind::Isolate, "isolate", "A node is cut off from all other nodes, but not from users."),
+    (FaultKind::CutOff, "cut-off", "A node is cut off from the other nodes of its role only."),
+    (FaultKind::Unplug, "unplug", "A node is cut off from all nodes and users."),
+    (FaultKind::Mute, "mute", "Packets from one node to another are lost, but not those in the other direction."),
+    (FaultKind::LostReplies, "lost-replies", "Packets from a node to users are lost, but their requests arrive."),
+    (FaultKind::SlowLink, "slow-link", "The links of a node have a high delay and a low bandwidth."),
+    (FaultKind::BadLink, "bad-link", "The links of a node lose, duplicate and reorder many packets."),
+    (FaultKind::NarrowLink, "narrow-link", "A node or a user has a link of 1 to 10 Mbit/s with a long queue."),
+    (FaultKind::Starved, "starved", "A node or a user gets a tenth of a CPU, in turns of 10 to 50 ms."),
+    (FaultKind::SlowDisk, "slow-disk", "Each operation of a node's disk takes tens of milliseconds."),
+    (FaultKind::StallingDisk, "stalling-disk", "Some operations of a node's disk take seconds."),
+    (FaultKind::SlowSync, "slow-sync", "Each fsync of a metadata node takes 0.25 to 1 s."),
+    (FaultKind::HungSync, "hung-sync", "No fsync of a node returns until the fault ends."),
+    (
+        FaultKind::FullDisk,
+        "full-disk",
+        "The disk of a storage node has no free space, or that of a metadata node is nearly full.",
+    ),
+    (FaultKind::FilledDisk, "filled-disk", "Another program takes all free space on the disk of a storage node."),
+    (FaultKind::FailingSync, "failing-sync", "The disk of a node reports errors instead of syncing data."),
+    (FaultKind::FailingReads, "failing-reads", "Some reads of a node's disk fail."),
+    (FaultKind::ShortReads, "short-reads", "Some reads of a node's disk return too few bytes."),
+    (FaultKind::Rot, "rot", "Bits of chunks flip on a storage node's disk."),
+    (FaultKind::LostSegment, "lost-segment", "A storage node loses its power, and a segment file or the end of one."),
+    (FaultKind::ClockJump, "clock-jump", "The wall clock of a node jumps by up to six hours, forward or back."),
+    (FaultKind::NewAddress, "new-address", "A metadata node is stopped, and returns at another address."),
+    (FaultKind::OlderDisk, "older-disk", "A node returns with an old state of its disk."),
+    (FaultKind::OlderLog, "older-log", "A metadata node returns with an old disk, if the others have its entries."),
+    (FaultKind::Cloned, "cloned", "A copy of a running metadata node starts at another address."),
+    (FaultKind::RottenSnapshot, "rotten-snapshot", "A bit flips in the snapshot file of a metadata node."),
+    (FaultKind::EmptyDisk, "empty-disk", "A node returns with an empty disk."),
+    (FaultKind::DamagedStores, "damaged-stores", "A node is killed, and its key-value stores do not open again."),
+    (FaultKind::BadSector, "bad-sector", "A storage node is killed, and cannot read a sector that it needs to start."),
+    (FaultKind::TaskPanic, "task-panic", "A background task or a worker thread of a node panics."),
+];
+
+impl FaultKind {
+    pub fn all() -> impl Iterator<Item = FaultKind> {
+        TABLE.iter().map(|(kind, ..)| *kind)
+    }
+
+    /// Returns the name of this kind of fault in reports and traces.
+    pub fn name(self) -> &'static str {
+        TABLE[self as usize].1
+    }
+
+    /// Describes the effect of this kind of fault in one sentence.
+    pub fn sentence(self) -> &'static str {
+        TABLE[self as usize].2
+    }
+
+    /// True if this kind of fault can also affect the client of a user.
+    pub fn affects_users(self) -> bool {
+        matches!(self, FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved)
+    }
+
+    /// True if a node with this kind of fault does not run until the fault is undone.
+    pub fn stops_node(self) -> bool {
+        matches!(
+            self,
+            FaultKind::Crash
+                | FaultKind::PowerCut
+                | FaultKind::CutSync
+                | FaultKind::Stop
+                | FaultKind::LostSegment
+                | FaultKind::NewAddress
+                | FaultKind::OlderDisk
+                | FaultKind::OlderLog
+                | FaultKind::EmptyDisk
+                | FaultKind::DamagedStores
+                | FaultKind::BadSector
+        )
+    }
+
+    /// True if this kind of fault can affect all storage nodes of a host at once.
+    pub fn strikes_hosts(self) -> bool {
+        matches!(
+            self,
+            FaultKind::PowerCut
+                | FaultKind::Pause
+                | FaultKind::Unplug
+                | FaultKind::SlowLink
+                | FaultKind::BadLink
+                | FaultKind::StallingDisk
+                | FaultKind::EmptyDisk
+        )
+    }
+
+    /// True if this kind of fault destroys data permanently. The system tolerates that on W − 1 of the nodes that store
+    /// a chunk, where W is the write quorum, and on a minority of the metadata nodes.
+    pub fn destroys_data(self) -> bool {
+        matches!(
+            self,
+            FaultKind::Rot
+                | FaultKind::LostSegment
+                | FaultKind::OlderDisk
+                | FaultKind::EmptyDisk
+                | FaultKind::BadSector
+        )
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// The affected node, or a user, which has the role of a client. Ignored for [`FaultKind::Blackout`], which affects all machines.
+    pub node: NodeName,
+    /// The receiver of the lost packets. Only used for [`FaultKind::Mute`].
+    pub other: NodeName,
+}
+
+impl Fault {
+    /// Creates a fault that affects only this node.
+    pub fn new(kind: FaultKind, node: NodeName) -> Fault {
+        Fault { kind, node, other: node }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            FaultKind::Blackout => write!(f, "{}", self.kind.name()),
+            FaultKind::Mute => write!(f, "{} {} > {}", self.kind.name(), self.node, self.other),
+            _ => write!(f, "{} {}", self.kind.name(), self.node),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_table_has_every_kind_at_its_place_with_a_name_of_its_own() {
+        assert!(TABLE.iter().enumerate().all(|(place, (kind, ..))| *kind as usize == place));
+        let names: BTreeSet<&str> = FaultKind::all().map(FaultKind::name).collect();
+        assert_eq!(names.len(), TABLE.len());
+    }
+}

@@ -1,0 +1,120 @@
+//! The fault "a background task panics": which tasks a node has, and what the panic of each must lead to.
+
+use dfs_core::id::Role;
+use dfs_core::task::TaskName;
+
+/// How a node reacts to the panic of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// The supervisor restarts the actor with this name.
+    RestartsActor(&'static str),
+    /// Only the task restarts.
+    RestartsTask,
+    /// The process exits with the reason.
+    Exits,
+}
+
+/// Tasks whose panics have the same effect.
+struct TaskGroup {
+    /// The role of the nodes that have these tasks. `None` for all nodes.
+    role: Option<Role>,
+    reaction: Reaction,
+    tasks: &'static [TaskName],
+}
+
+const NODE_TASKS: &[TaskGroup] = {
+    use Reaction::{Exits, RestartsActor, RestartsTask};
+    use TaskName::*;
+
+    const ALL: Option<Role> = None;
+    const METADATA: Option<Role> = Some(Role::Metadata);
+    const STORAGE: Option<Role> = Some(Role::Storage);
+
+    const fn group(role: Option<Role>, reaction: Reaction, tasks: &'static [TaskName]) -> TaskGroup {
+        TaskGroup { role, reaction, tasks }
+    }
+
+    &[
+        group(ALL, Exits, &[QuicEndpoint, IdleConnection, StallDetector, ActorLink]),
+        group(ALL, RestartsTask, &[CertificateExpiry]),
+        group(ALL, RestartsActor("ListenerActor"), &[Listener]),
+        group(ALL, RestartsActor("RenewalActor"), &[CertificateRenewal]),
+        group(METADATA, Exits, &[RaftLibrary, RaftLog, RaftApply, RaftState, RaftElections, RaftAppends, RaftMembers]),
+        group(
+            METADATA,
+            RestartsActor("RaftActor"),
+            &[RaftHealth, ClusterId, ClusterTime, Revocations, KeyRegistration],
+        ),
+        group(METADATA, RestartsActor("RepairScheduler"), &[RepairScan, CodingProgress]),
+        group(
+            METADATA,
+            RestartsActor("NodeWatcher"),
+            &[Leadership, NodeHealth, SpaceReclaim, EventLog, AutomaticDrain],
+        ),
+        group(METADATA, RestartsActor("SessionWatcher"), &[SessionExpiry]),
+        group(METADATA, RestartsActor("LifecycleActor"), &[Lifecycle]),
+        group(METADATA, RestartsActor("SnapshotScheduler"), &[SnapshotSchedules]),
+        group(STORAGE, Exits, &[ChunkWrites, ChunkFlushes, Housekeeping, Compaction, HangDetector]),
+        group(STORAGE, RestartsTask, &[LargePackets]),
+        group(STORAGE, RestartsActor("ChunkStoreActor"), &[StoreHealth]),
+        group(STORAGE, RestartsActor("ReplicatorActor"), &[Replication, ReplicationTimer]),
+        group(STORAGE, RestartsActor("BackupActor"), &[BackupFetch, BackupCheck]),
+        group(STORAGE, RestartsActor("ScrubActor"), &[Scrub, Inventory, RecentWrites]),
+        group(STORAGE, RestartsActor("HeartbeatActor"), &[Heartbeats, LogPosition, PeerProbe]),
+    ]
+};
+
+/// Returns the background tasks of a simulated node with this role.
+pub fn tasks_of(role: Role) -> Vec<TaskName> {
+    let groups = NODE_TASKS.iter().filter(|group| group.role.is_none_or(|own| own == role));
+    groups.flat_map(|group| group.tasks).copied().collect()
+}
+
+/// Returns how a node must react to a panic of `task`.
+///
+/// # Panics
+/// If no simulated node has this task.
+pub fn reaction_to(task: TaskName) -> Reaction {
+    let group = NODE_TASKS.iter().find(|group| group.tasks.contains(&task));
+    group.expect("the task belongs to a node").reaction
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MIRROR_TASKS;
+    use crate::SERVICE_TASKS;
+    use crate::scenario::story::mount_panics::MOUNT_TASKS;
+    use TaskName::*;
+
+    /// The story `panics-in-a-client` covers these tasks.
+    const CLIENT_TASKS: &[TaskName] = &[ClientUpkeep];
+
+    /// The simulator does not run these tasks, because they need TCP, signals, threads or a kernel. The tests in the
+    /// named file make them panic.
+    const UNSIMULATED_TASKS: &[&[TaskName]] = &[
+        // nodes/src/node/tests/panics.rs
+        &[S3Listener, HttpsReload, MetricsListener, CertificateReload, NameLookup, RuntimeThread],
+        // transport/src/endpoint/tests.rs
+        &[PacketFlush],
+        // csi/src/mounter/tests.rs
+        &[CsiListener, SecretCheck, MountTable, VolumeMount],
+        // machine/src/node/background.rs
+        &[ChaosFaults, LogRepeats],
+        // machine/src/node/watchdog.rs
+        &[Watchdog],
+        // tests/extended/mount/panics.rs
+        &[Fuse],
+    ];
+
+    #[test]
+    fn every_named_task_is_made_to_panic() {
+        let mut covered = [MOUNT_TASKS, SERVICE_TASKS, MIRROR_TASKS, CLIENT_TASKS].concat();
+        covered.extend(NODE_TASKS.iter().flat_map(|group| group.tasks));
+        covered.extend(UNSIMULATED_TASKS.concat());
+
+        for task in TaskName::ALL {
+            assert!(covered.contains(task), "nothing injects a panic into {task}");
+        }
+    }
+}

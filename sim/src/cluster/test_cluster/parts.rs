@@ -1,0 +1,37 @@
+//! Waits until the metadata has freed the parts of multipart uploads.
+
+use super::TestCluster;
+use crate::check::oracle::Oracle;
+use crate::check::verdict::{Failure, Verdict};
+use crate::cluster::inspect::{InspectionDepth, NewestState};
+use crate::workload::objects::PARTS_ARE_FREED;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Maximum time from the end of the last upload until all parts are freed.
+const FREED_WITHIN: Duration = Duration::from_secs(600);
+
+impl TestCluster {
+    /// Returns the newest metadata state that the last check of the invariants has read.
+    #[must_use]
+    pub fn newest_state(&self) -> Option<&NewestState> {
+        self.invariants.view().newest_state.as_ref()
+    }
+
+    /// Waits until the metadata has no multipart upload and no part of one.
+    pub async fn until_parts_are_freed(&mut self, oracle: &Oracle) -> Verdict {
+        let began = Instant::now();
+        loop {
+            self.check_invariants(oracle, InspectionDepth::Changes)?;
+            let state = self.newest_state();
+            let left = state.map(|state| state.tables.objects.unfinished_rows());
+            if left == Some(0) {
+                self.tally.checked(PARTS_ARE_FREED, 1);
+                return Ok(());
+            } else if began.elapsed() > FREED_WITHIN {
+                return Err(Failure::liveness(PARTS_ARE_FREED, format!("{left:?} rows of uploads are left")).into());
+            }
+            sleep(Duration::from_secs(5)).await;
+        }
+    }
+}

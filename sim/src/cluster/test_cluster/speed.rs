@@ -1,0 +1,84 @@
+//! Faults that slow down a node or a user: a narrow link, a tenth of a CPU, or a suspension.
+
+use super::TestCluster;
+use crate::check::verdict::{AnyError, Verdict};
+use crate::cluster::NodeName;
+use crate::cluster::fault::{Fault, FaultKind};
+use crate::world::network::Link;
+use crate::world::process::Process;
+use dfs_core::id::Role;
+use std::net::IpAddr;
+use std::time::Duration;
+
+impl TestCluster {
+    /// Gives a node or a user a link with this many kbit/s.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn narrow_link(&self, node: NodeName, kilobits: u64) -> Verdict {
+        self.set_link(node, Link::narrow(kilobits))
+    }
+
+    /// Gives a node or a user this link.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn set_link(&self, node: NodeName, link: Link) -> Verdict {
+        self.network.set_links_of(self.address_and_process(node)?.0, Some(link));
+        Ok(())
+    }
+
+    /// Lets a node or a user run only for a tenth of each `period`, until its process ends.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn starve(&self, node: NodeName, period: Duration) -> Verdict {
+        self.address_and_process(node)?.1.inspect(|process| process.starve(&self.scope, period));
+        Ok(())
+    }
+
+    /// Injects a fault for which [`FaultKind::affects_users`] is true.
+    pub(super) fn slow_down(&mut self, Fault { kind, node, .. }: Fault) -> Verdict {
+        match kind {
+            FaultKind::NarrowLink => {
+                let kilobits = if self.random.chance(500_000) { 1_000 } else { self.random.within(1_000..=10_000) };
+                self.narrow_link(node, kilobits)?;
+            }
+            FaultKind::Starved => {
+                let period = Duration::from_millis(self.random.within(100..=500));
+                self.starve(node, period)?;
+            }
+            _ => drop(self.address_and_process(node)?.1.inspect(|process| process.set_suspended(true))),
+        }
+        Ok(())
+    }
+
+    /// Undoes [`TestCluster::slow_down`].
+    pub(super) fn speed_up(&self, Fault { kind, node, .. }: Fault) -> Verdict {
+        match (kind, self.address_and_process(node)?) {
+            (FaultKind::NarrowLink, (address, _)) => self.network.set_links_of(address, None),
+            (FaultKind::Starved, (_, Some(process))) => process.end_starvation(),
+            (_, (_, Some(process))) => process.set_suspended(false),
+            (_, (_, None)) => {}
+        }
+        Ok(())
+    }
+
+    /// Gives the processes of all nodes and users their whole CPU again.
+    pub(super) fn run_all_processes(&self) {
+        let nodes = self.cluster.members().filter_map(|member| member.machine().process());
+        for process in nodes.chain(&self.user_processes) {
+            process.end_starvation();
+            process.set_suspended(false);
+        }
+    }
+
+    pub(super) fn address_and_process(&self, node: NodeName) -> Result<(IpAddr, Option<&Process>), AnyError> {
+        if node.role != Role::Client {
+            return self.machine(node).map(|machine| (machine.address(), machine.process()));
+        }
+        let mut users = self.users.iter().zip(&self.user_processes).zip(1..);
+        let ((address, process), _) = users.find(|(_, number)| *number == node.id.0).ok_or("there is no such user")?;
+        Ok((*address, Some(process)))
+    }
+}

@@ -1,0 +1,207 @@
+//! The result of a run, as text for people and as JSON for programs.
+
+mod page;
+
+pub(crate) use page::{GroupedNumber, ReadableMillis};
+
+use crate::check::verdict::{Counts, Failure, Verdict};
+use crate::command::build;
+use crate::command::runner::{RunError, RunReport};
+use dfs_core::time::whole_milliseconds;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// Name of the promise that a run ends within its real-time limit. A slow computer alone can break only this promise.
+pub const ENDS_IN_REAL_TIME: &str = "run-ends-in-real-time";
+
+/// What was run: everything that is needed to repeat the run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunSpec {
+    pub scenario: String,
+    pub seed: u64,
+    /// Duration of the run in virtual hours, if it was specified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hours: Option<f64>,
+}
+
+/// The result of a run. Programs read it as JSON, so the field names must not change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunSummary {
+    #[serde(flatten)]
+    pub spec: RunSpec,
+    pub build: String,
+    /// True if no promise was broken.
+    pub held: bool,
+    /// True if the run was ended early on request, before its scenario was complete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ended_early: bool,
+    pub virtual_ms: u64,
+    pub wall_ms: u64,
+    /// Number of events in the trace, including packets.
+    pub events: u64,
+    /// Number of packets that were sent over the simulated network.
+    pub packets: u64,
+    pub packet_bytes: u64,
+    /// The number of packets that were pieces of large packets.
+    #[serde(default)]
+    pub pieces: u64,
+    /// The pieces that were lost, repeated or reordered.
+    #[serde(default)]
+    pub disturbed_pieces: u64,
+    /// Hash of the trace, which contains all events of the run. Runs with the same hash had the same events.
+    pub trace: String,
+    pub panics: u64,
+    /// Number of user operations, by operation and outcome.
+    pub operations: BTreeMap<String, BTreeMap<String, u64>>,
+    /// Number of injected faults, by kind of fault.
+    pub faults: BTreeMap<String, u64>,
+    /// Recovery times, by what the system recovered from.
+    pub recoveries: BTreeMap<String, RecoveryTimes>,
+    /// Number of checks, by invariant.
+    pub invariants: BTreeMap<String, u64>,
+    pub failure: Option<FailureSummary>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryTimes {
+    pub count: u64,
+    pub median_ms: u64,
+    pub max_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureSummary {
+    pub kind: String,
+    pub promise: String,
+    pub detail: String,
+    /// The command that repeats the failed run.
+    pub replay: String,
+}
+
+/// Returns the failure of a run, or `None` if the run succeeded.
+pub fn failure(report: &RunReport<Verdict>) -> Option<Failure> {
+    let panicked = |panics: &crate::command::runner::PanicCounts| {
+        let first = panics.first.as_deref().unwrap_or("of unknown cause");
+        Failure::crash("no-panics", format_args!("{} panics; the first: {first}", panics.count))
+    };
+    match &report.outcome {
+        Err(RunError::Panicked) => Some(panicked(&report.panics)),
+        Err(error @ RunError::VirtualTimeOver(_)) => Some(Failure::liveness("run-ends", error)),
+        Err(error @ RunError::WallTimeOver(_)) => Some(Failure::crash(ENDS_IN_REAL_TIME, error)),
+        Ok(Err(error)) => Some(Failure::of(error)),
+        Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => Some(panicked(&report.panics)),
+        Ok(Ok(())) | Err(RunError::Ended(_)) => None,
+    }
+}
+
+impl RunSpec {
+    /// Returns the command that repeats the run and shows its events.
+    pub fn replay(&self, build: &str) -> String {
+        let RunSpec { scenario, seed, hours } = self;
+        let hours = hours.map(|hours| format!(" --hours {hours}")).unwrap_or_default();
+        format!("dfs-sim replay --scenario {scenario} --seed {seed}{hours} --build {build}")
+    }
+}
+
+impl RunSummary {
+    /// Creates a summary without results.
+    pub(crate) fn empty(spec: RunSpec) -> RunSummary {
+        RunSummary { spec, build: build::version().to_owned(), ..RunSummary::default() }
+    }
+
+    pub fn new(spec: RunSpec, report: &RunReport<Verdict>) -> RunSummary {
+        let Counts { operations, faults, recoveries, invariants } = &report.counts;
+        let mut by_kind: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+        for ((what, outcome), count) in operations {
+            by_kind.entry((*what).to_owned()).or_default().insert((*outcome).to_owned(), *count);
+        }
+        let owned = |counts: &BTreeMap<&'static str, u64>| {
+            counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
+        };
+        let failure = failure(report).map(|failure| FailureSummary::new(&failure, &spec, build::version()));
+        RunSummary {
+            build: build::version().to_owned(),
+            held: failure.is_none(),
+            ended_early: matches!(report.outcome, Err(RunError::Ended(_))),
+            virtual_ms: whole_milliseconds(report.virtual_time),
+            wall_ms: whole_milliseconds(report.wall_time),
+            events: report.summary.events,
+            packets: report.network.sent,
+            packet_bytes: report.network.sent_bytes,
+            pieces: report.network.pieces,
+            disturbed_pieces: report.network.disturbed_pieces,
+            trace: report.summary.to_string(),
+            panics: report.panics.count,
+            operations: by_kind,
+            faults: owned(faults),
+            recoveries: recoveries
+                .iter()
+                .map(|(from, times)| ((*from).to_owned(), RecoveryTimes::new(times)))
+                .collect(),
+            invariants: owned(invariants),
+            failure,
+            spec,
+        }
+    }
+
+    pub fn operation_count(&self) -> u64 {
+        self.operations.values().flat_map(BTreeMap::values).sum()
+    }
+
+    pub fn fault_count(&self) -> u64 {
+        self.faults.values().sum()
+    }
+
+    pub fn json(&self) -> String {
+        serde_json::to_string(self).expect("a summary is made of text and numbers")
+    }
+}
+
+impl RecoveryTimes {
+    fn new(times: &[Duration]) -> RecoveryTimes {
+        let mut times = times.to_vec();
+        times.sort_unstable();
+        let at = |place: usize| times.get(place).copied().map(whole_milliseconds).unwrap_or_default();
+        // The median is the smallest time that at least half of the times do not exceed.
+        let (median_ms, max_ms) = (at(times.len().saturating_sub(1) / 2), at(times.len().saturating_sub(1)));
+        RecoveryTimes { count: times.len() as u64, median_ms, max_ms }
+    }
+}
+
+impl FailureSummary {
+    pub fn new(failure: &Failure, spec: &RunSpec, build: &str) -> FailureSummary {
+        let Failure { kind, promise, detail } = failure;
+        let (kind, promise) = (kind.word().to_owned(), (*promise).to_owned());
+        FailureSummary { kind, promise, detail: detail.clone(), replay: spec.replay(build) }
+    }
+}
+
+impl fmt::Display for FailureSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}: {}", self.kind, self.promise, self.detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_replay_command_has_all_arguments() {
+        let spec = RunSpec { scenario: "life".to_owned(), seed: 7, hours: None };
+        assert_eq!(spec.replay("0.1.0+ab"), "dfs-sim replay --scenario life --seed 7 --build 0.1.0+ab");
+        let spec = RunSpec { hours: Some(2.5), ..spec };
+        assert_eq!(spec.replay("0.1.0"), "dfs-sim replay --scenario life --seed 7 --hours 2.5 --build 0.1.0");
+    }
+
+    #[test]
+    fn recovery_times_have_a_median_and_a_maximum() {
+        let seconds =
+            |times: &[u64]| RecoveryTimes::new(&times.iter().map(|&s| Duration::from_secs(s)).collect::<Vec<_>>());
+        assert_eq!(seconds(&[3, 1, 9]), RecoveryTimes { count: 3, median_ms: 3000, max_ms: 9000 });
+        assert_eq!(seconds(&[3, 1]), RecoveryTimes { count: 2, median_ms: 1000, max_ms: 3000 });
+        assert_eq!(seconds(&[]), RecoveryTimes { count: 0, median_ms: 0, max_ms: 0 });
+    }
+}

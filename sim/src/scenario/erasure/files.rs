@@ -1,0 +1,161 @@
+//! The files of the erasure coding scenario, and the parity that they must have.
+
+use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::cluster::test_cluster::TestCluster;
+use crate::workload::checked_user::SharedRecords;
+use crate::workload::content::Content;
+use crate::world::random::Random;
+use dfs_client::{Client, ClientError, DownloadRequest, FileInfo, FileName, UploadRequest};
+use dfs_core::checksum::{ChunkSums, Digest};
+use dfs_core::id::{BlobNumber, ChunkIndex};
+use dfs_core::range::{ByteRange, FileSpan};
+use dfs_core::time::FileTime;
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::{BucketChange, CreateBucket, Versioning};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Name of the promise that files can be read while the cluster has lost no more than it survives, and never have wrong bytes.
+const READS: &str = "coded-files-are-readable";
+/// Name of the promise that stored parity is what the formula says.
+const HAS_FORMULA: &str = "parity-equals-formula";
+
+/// The bucket that keeps older versions.
+pub const VERSIONED: &str = "versioned";
+
+/// A file that must exist.
+#[derive(Clone)]
+pub struct File {
+    pub info: FileInfo,
+    /// False if only a snapshot or an older version keeps it.
+    pub has_name: bool,
+    bytes: Vec<u8>,
+    /// The expected checksums of its parity chunks, from the simulator's own encoder.
+    parity: BTreeMap<ChunkIndex, Digest>,
+}
+
+/// All files that must exist.
+#[derive(Clone, Default)]
+pub struct Files(pub Vec<File>);
+
+impl Files {
+    /// Creates the bucket [`VERSIONED`].
+    pub async fn create_bucket(client: &Client) -> Verdict {
+        client.users().add(VERSIONED, None).await?;
+        let (name, owner, acl) = (VERSIONED.parse()?, Some(VERSIONED.to_owned()), Default::default());
+        let bucket =
+            client.buckets().create(&CreateBucket { name, owner, adopts: false, has_locking: false, acl }).await?;
+        client.buckets().change(bucket.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        Ok(())
+    }
+
+    /// Uploads a file that is large enough to be coded. Without a chunk size, it is one stripe while coding is on.
+    pub async fn add(&mut self, client: &Client, random: &mut Random) -> Verdict {
+        let (seed, length) = (random.number(), random.within((1 << 20) + 1..=1_400_000));
+        let chunk_size = ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
+        let directory = [VERSIONED, "files"][random.index(2)];
+        let (mut bytes, name) = (vec![0; length as usize], FileName::new(format!("{directory}/{seed}"))?);
+        Content::new(seed, length).fill(0, &mut bytes);
+        let request = UploadRequest { chunk_size, ..UploadRequest::new(name, FileTime(1)) };
+        let info = client.upload(bytes::Bytes::from(bytes.clone()), request).await?;
+        self.0.push(File {
+            parity: parity_by_formula(&bytes, info.chunk_size.bytes() as usize),
+            info,
+            has_name: true,
+            bytes,
+        });
+        Ok(())
+    }
+
+    pub fn has_blob(&self, blob: BlobNumber) -> bool {
+        self.0.iter().any(|file| file.info.blob == Some(blob))
+    }
+
+    /// Reads all files, which must succeed.
+    pub async fn read_all(&self, client: &Client, shared: &SharedRecords) -> Verdict {
+        for file in &self.0 {
+            if let Err(error) = file.read(client, shared, (0..file.info.size).into()).await? {
+                return Err(Failure::liveness(READS, format!("{}: {error}", file.info.name)).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads random ranges for ever. Returns only if one has wrong bytes.
+    pub async fn read_ranges(&self, client: &Client, shared: &SharedRecords, random: &mut Random) -> Verdict {
+        loop {
+            sleep(Duration::from_millis(random.within(0..=8000))).await;
+            let file = &self.0[random.index(self.0.len())];
+            let start = random.within(0..=file.info.size - 1);
+            let read = file
+                .read(client, shared, (start..file.info.size.min(start + random.within(1..=150_000))).into())
+                .await?;
+            shared.tally.operation("coded-read", if read.is_ok() { "done" } else { "failed" });
+        }
+    }
+
+    /// Compares the parity checksums in the metadata with the expected ones. Other invariants compare the stored bytes with the metadata.
+    pub fn check_parity(&self, cluster: &TestCluster, shared: &SharedRecords) -> Verdict {
+        for (file, (index, expected)) in self.0.iter().flat_map(|file| file.parity.iter().map(move |it| (file, it))) {
+            let Some(known) = cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index)) else {
+                continue;
+            };
+            if known.checksum != *expected {
+                return Err(Failure::correctness(
+                    HAS_FORMULA,
+                    format!("{} has the checksum {}", known.chunk, known.checksum),
+                )
+                .into());
+            }
+            shared.tally.checked(HAS_FORMULA, 1);
+        }
+        Ok(())
+    }
+}
+
+impl File {
+    /// Reads a span. The outer error means wrong bytes, and the inner error a failed read.
+    async fn read(
+        &self,
+        client: &Client,
+        shared: &SharedRecords,
+        span: FileSpan,
+    ) -> Result<Result<(), ClientError>, AnyError> {
+        let request = DownloadRequest {
+            range: Some(ByteRange::From { first: span.offset, last: Some(span.end() - 1) }),
+            ..DownloadRequest::default()
+        };
+        let read = async { client.download(&self.info, &request)?.read_all().await }.await;
+        if read.as_ref().is_ok_and(|read| read[..] != self.bytes[span.offset as usize..span.end() as usize]) {
+            return Err(Failure::correctness(READS, format!("{} has wrong bytes in {span:?}", self.info.name)).into());
+        }
+        shared.tally.checked(READS, read.is_ok().into());
+        Ok(read.map(drop))
+    }
+}
+
+/// Multiplies in GF(2⁸) with the polynomial 0x11d.
+fn multiply(mut left: u8, right: u8) -> u8 {
+    (0..8).fold(0, |product, bit| {
+        let term = if right >> bit & 1 == 1 { left } else { 0 };
+        left = left << 1 ^ if left >= 0x80 { 0x1d } else { 0 };
+        product ^ term
+    })
+}
+
+fn parity_by_formula(bytes: &[u8], chunk_bytes: usize) -> BTreeMap<ChunkIndex, Digest> {
+    let mut checksums = BTreeMap::new();
+    for ((number, stripe), j) in (0_u32..).zip(bytes.chunks(4 * chunk_bytes)).flat_map(|it| [(it, 0_u8), (it, 1)]) {
+        let mut parity = vec![0; stripe.len().min(chunk_bytes)];
+        for (i, data) in (0..).zip(stripe.chunks(chunk_bytes)) {
+            let inverse = (0..=255).find(|it| multiply(*it, (4 + j) ^ i) == 1).expect("only zero has no inverse");
+            let table = Vec::from_iter((0..=255).map(|byte| multiply(byte, inverse)));
+            parity.iter_mut().zip(data).for_each(|(sum, byte)| *sum ^= table[usize::from(*byte)]);
+        }
+        parity.extend(stripe.chunks(64 << 10).flat_map(|block| Digest::of(block).0));
+        let index = (1 << 31) + number / 4 * 16 + number % 4 * 2 + u32::from(j);
+        checksums.insert(ChunkIndex(index), ChunkSums::of(&parity).checksum());
+    }
+    checksums
+}

@@ -1,0 +1,87 @@
+//! Measures a mirror over a round trip of 80 ms, in virtual time.
+
+use super::site::{self, Direction, ROOT, Site};
+use super::tree;
+use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::scenario::alive_tasks;
+use crate::workload::content::Content;
+use crate::world::SimWorld;
+use crate::world::network::Link;
+use dfs_client::{ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions, UploadRequest};
+use dfs_core::time::FileTime;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Name of the promise that distance does not slow a mirror down.
+const IS_FAST: &str = "mirrors-are-fast";
+const MIB_PER_SECOND_MIN: f64 = 100.0;
+const FILES_PER_SECOND_MIN: f64 = 500.0;
+const SMALL_FILES: u64 = 4000;
+const LAG_MAX: Duration = Duration::from_secs(120);
+
+pub async fn play(world: &mut SimWorld) -> Verdict {
+    let (before, limits) = (alive_tasks(), RoundLimits::default());
+    let local = Link { bandwidth: 312_500_000, queue_bytes: 8 << 20, ..Link::default() };
+    world.network().set_default_link(local);
+    let (source, mut one) = Site::start(world, "a.", 1, 1).await?;
+    let (target, mut other) = Site::start(world, "b.", 1, 1).await?;
+    site::connect([&source, &target], &one, Link { delay: Duration::from_millis(40), ..local });
+    let direction = Direction::add([&source, &target], [&mut one, &mut other], &TargetOptions::default()).await?;
+    let (remote, own) = (direction.source_client(1, ClientSettings::default())?, direction.target_client(1)?);
+    let (mirrors, progress) = (own.mirrors(FileName::new(ROOT).ok()), RoundProgress::default());
+
+    let request = UploadRequest::new(FileName::new(format!("{ROOT}/large"))?, FileTime(1));
+    source.admin().upload(Content::new(1, 2 * limits.piece_bytes).source(), request).await?;
+    // Measure the time between two commits. Each further piece of a larger file would take as long.
+    let committed = async |pieces| {
+        while progress.bytes.load(Ordering::Relaxed) < pieces * limits.piece_bytes {
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok(Instant::now())
+    };
+    let round = Box::pin(mirrors.run_round(&remote, limits, &progress));
+    let (_, first, second) = tokio::try_join!(biased; round, committed(1), committed(2))?;
+    let mib_per_second = (limits.piece_bytes >> 20) as f64 / (second - first).as_secs_f64();
+
+    let put =
+        async |number| tree::put(source.admin(), &format!("{}/{number}", number % 40), vec![1; 4096].into()).await;
+    stream::iter(0..SMALL_FILES).map(put).buffer_unordered(64).try_collect::<()>().await?;
+    let began = Instant::now();
+    Box::pin(mirrors.run_round(&remote, limits, &progress)).await?;
+    let files_per_second = SMALL_FILES as f64 / began.elapsed().as_secs_f64();
+
+    let lag = Box::pin(longest_lag(&direction)).await?;
+
+    let figures = format!("{mib_per_second:.0} MiB/s, {files_per_second:.0} small files a second, a lag of {lag:.0?}");
+    world.trace().record("measured", format_args!("{figures}"));
+    world.tally().checked(IS_FAST, 3);
+    if mib_per_second < MIB_PER_SECOND_MIN || files_per_second < FILES_PER_SECOND_MIN || lag > LAG_MAX {
+        return Err(AnyError::from(Failure::liveness(IS_FAST, figures)));
+    }
+    site::end([source, target], [one, other], before).await
+}
+
+/// Runs the service for four minutes, while the source gets ten files a second. Returns the longest lag that the target has shown.
+async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
+    let mut longest = Duration::ZERO;
+    let write = async {
+        for number in 0..2400 {
+            let (name, pause) = (format!("steady/{number}"), sleep(Duration::from_millis(100)));
+            tree::put(direction.source.admin(), &name, vec![1; 4096].into()).await?;
+            if number % 10 == 0 {
+                longest = longest.max(direction.target.mirrors().show().await?.lag().ok_or("there is no target")?);
+            }
+            pause.await;
+        }
+        Ok(())
+    };
+    let (client, connect) = (direction.target_client(1)?, |settings| direction.source_client(1, settings));
+    tokio::select! {
+        biased;
+        written = write => written,
+        () = Box::pin(MirrorRunner::new(&client, direction.target.root, "first", &connect).run()) => Verdict::Err("the service has ended".into()),
+    }?;
+    Ok(longest)
+}

@@ -1,0 +1,254 @@
+//! Steps that inject faults, and steps that undo them.
+
+use super::{Nodes, Stage, eventually, require};
+use crate::check::verdict::Verdict;
+use crate::cluster::SETTLE_TIMEOUT;
+use crate::cluster::fault::{Fault, FaultKind};
+use crate::cluster::test_cluster::TestCluster;
+use dfs_client::{FileTarget, InodeId};
+use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::wire::metadata::Quota;
+use dfs_nodes::RecoverySource;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time between two checks of the number of transferred bytes.
+const COUNT_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Free space that storage nodes keep by default, in bytes.
+const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
+
+/// Time after which a new storage node has allocated its spare file, which would otherwise take the room of chunks.
+const SPARE_FILE_DELAY: Duration = Duration::from_secs(10);
+
+impl Stage<'_> {
+    /// Injects a fault into nodes and returns these nodes. If there is only one, it is returned by its id, so later
+    /// steps affect the same node.
+    pub async fn inject(&self, kind: FaultKind, nodes: Nodes) -> Nodes {
+        self.change(kind.name(), nodes, async |cluster, node| cluster.inject(Fault::new(kind, node)).await).await
+    }
+
+    /// Gives each of these nodes a link with this many kbit/s, until all faults are undone.
+    pub async fn narrow_link(&self, nodes: Nodes, kilobits: u64) -> Nodes {
+        self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, kilobits)).await
+    }
+
+    /// Lets these nodes run only for a tenth of each `period`, until all faults are undone.
+    pub async fn starve(&self, nodes: Nodes, period: Duration) {
+        self.change("starve", nodes, async |cluster, node| cluster.starve(node, period)).await;
+    }
+
+    /// Cuts the power of all machines at the same moment.
+    pub async fn blackout(&self) {
+        self.inject(FaultKind::Blackout, Nodes::Metadata(1)).await;
+    }
+
+    /// Drops all packets from `from` to `to`. Packets in the other direction still arrive.
+    pub async fn mute(&self, from: Nodes, to: Nodes) {
+        let muted = async {
+            for node in self.find(from).await? {
+                for other in self.find(to).await? {
+                    self.cluster().inject(Fault { kind: FaultKind::Mute, node, other }).await?;
+                }
+            }
+            Ok(())
+        };
+        self.step(format_args!("mute {from:?} to {to:?}"), muted).await;
+    }
+
+    /// Drops all packets from these nodes to the user. Packets in the other direction still arrive.
+    pub async fn lose_replies(&self, nodes: Nodes) -> Nodes {
+        let user = self.user.user.address();
+        let cut = async |cluster: &mut TestCluster, node| {
+            cluster.network.cut(cluster.machine(node)?.address(), user);
+            Ok(())
+        };
+        self.change("lose replies of", nodes, cut).await
+    }
+
+    /// Undoes [`Stage::lose_replies`] for these nodes.
+    pub async fn deliver_replies(&self, nodes: Nodes) {
+        let user = self.user.user.address();
+        let mend = async |cluster: &mut TestCluster, node| {
+            cluster.network.mend(cluster.machine(node)?.address(), user);
+            Ok(())
+        };
+        self.change("deliver replies of", nodes, mend).await;
+    }
+
+    /// Undoes all faults of these nodes, and starts those that are not running.
+    pub async fn recover(&self, nodes: Nodes) {
+        self.change("recover", nodes, async |cluster, node| cluster.recover(node).await).await;
+    }
+
+    /// Starts nodes that [`FaultKind::Stop`] has stopped. Their other faults stay.
+    pub async fn start(&self, nodes: Nodes) {
+        self.undo(FaultKind::Stop, nodes).await;
+    }
+
+    /// Undoes one kind of fault on these nodes. Their other faults stay.
+    pub async fn undo(&self, kind: FaultKind, nodes: Nodes) {
+        let verb = format!("undo {} on", kind.name());
+        self.change(&verb, nodes, async |cluster, node| cluster.undo(Fault::new(kind, node)).await).await;
+    }
+
+    /// Makes a stopped metadata node the only member of a recovered metadata cluster.
+    pub async fn recover_metadata(&self, node: Nodes) {
+        let recover = async |cluster: &mut TestCluster, node: NodeName| {
+            cluster.recover_metadata(node, RecoverySource::Own, self.users[1].user).await
+        };
+        self.change("recover the metadata on", node, recover).await;
+    }
+
+    /// Undoes all faults, and starts all nodes that are not running.
+    pub async fn recover_all(&self) {
+        self.step("recover all", async { self.cluster().recover_all().await }).await;
+    }
+
+    /// Stops and starts nodes one after the other. After each, waits until the cluster is healthy again.
+    pub async fn rolling_restart(&self, nodes: Nodes) {
+        let observer = self.users[1].user;
+        let restart = async |cluster: &mut TestCluster, node| {
+            cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
+            cluster.recover(node).await?;
+            cluster.until_whole(observer).await.map(drop)
+        };
+        self.change("restart", nodes, restart).await;
+    }
+
+    /// Saves the data of a node, which a later [`FaultKind::OlderDisk`] restores.
+    pub async fn snapshot(&self, node: Nodes) {
+        self.change("snapshot", node, async |cluster, node| cluster.snapshot(node)).await;
+    }
+
+    /// Starts a second process of a metadata node at another address, from the data that [`Stage::snapshot`] has saved.
+    pub async fn start_clone(&self, node: Nodes) {
+        self.change("start a clone of", node, async |cluster, node| cluster.start_clone(node).await).await;
+    }
+
+    /// From now on, the file systems of these nodes cannot free parts of a file.
+    pub async fn keep_holes(&self, nodes: Nodes) {
+        let keep = async |cluster: &mut TestCluster, node| {
+            cluster.machine(node)?.disk().keep_holes();
+            Ok(())
+        };
+        self.change("keep the holes of", nodes, keep).await;
+    }
+
+    /// Makes metadata backups fail on these storage nodes, by creating a directory with the name of the temporary file.
+    pub async fn block_backups(&self, nodes: Nodes) {
+        let block = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(node)?.disk().mount();
+            eventually(async || disk.create_directory("backups/unfinished.tmp").ok()).await?;
+            Ok(disk.sync_directory("backups")?)
+        };
+        self.change("block the backups of", nodes, block).await;
+    }
+
+    /// Deletes the backups of the metadata on these storage nodes, as an operator could.
+    pub async fn delete_backups(&self, nodes: Nodes) {
+        let delete = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(node)?.disk().mount();
+            let names = disk.list("backups").unwrap_or_default();
+            Ok(names.iter().try_for_each(|name| disk.remove(&format!("backups/{name}")))?)
+        };
+        self.change("delete the backups of", nodes, delete).await;
+    }
+
+    /// Sets or lifts the quota of the root, in bytes.
+    pub async fn limit_root(&self, bytes: Option<u64>) {
+        let (tree, quota) = (self.observer().tree(), Quota { bytes, files: None });
+        let set = async { Ok(tree.set_quota(FileTarget::Inode(InodeId::ROOT), quota).await.map(drop)?) };
+        self.step(format_args!("limit the root to {bytes:?} bytes"), set).await;
+    }
+
+    /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.
+    pub async fn leave_room(&self, nodes: Nodes, bytes: u64) {
+        sleep(SPARE_FILE_DELAY).await;
+        let shrink = async |cluster: &mut TestCluster, node| {
+            cluster.machine(node)?.disk().leave_free(RESERVE_BYTES + bytes);
+            Ok(())
+        };
+        self.change("shrink the disk of", nodes, shrink).await;
+    }
+
+    /// Flips a bit in the copies of a chunk on these nodes.
+    pub async fn flip_bit(&self, name: &str, chunk: u32, nodes: Nodes) {
+        let flipped = async {
+            let blob = self.blob_of(name).await?;
+            for node in self.find(nodes).await? {
+                self.cluster().flip_bit(node, blob, ChunkIndex(chunk))?;
+            }
+            Ok(())
+        };
+        self.step(format_args!("flip a bit of {name}:{chunk} on {nodes:?}"), flipped).await;
+    }
+
+    /// Makes a part of the copies of a chunk on these nodes unreadable.
+    pub async fn break_sector(&self, name: &str, chunk: u32, nodes: Nodes) {
+        let broken = async {
+            let blob = self.blob_of(name).await?;
+            for node in self.find(nodes).await? {
+                self.cluster().break_sector(node, blob, ChunkIndex(chunk))?;
+            }
+            Ok(())
+        };
+        self.step(format_args!("break a sector of {name}:{chunk} on {nodes:?}"), broken).await;
+    }
+
+    /// Waits until the leader has sent another `bytes` bytes to a node.
+    pub async fn until_received(&self, node: Nodes, bytes: u64) {
+        let received = async {
+            let (leader, node) = (self.find(Nodes::Leader).await?[0], self.find(node).await?[0]);
+            let (network, from, to) = {
+                let cluster = self.cluster();
+                (cluster.network.clone(), cluster.machine(leader)?.address(), cluster.machine(node)?.address())
+            };
+            let (began, before) = (Instant::now(), network.delivered_bytes(from, to));
+            while network.delivered_bytes(from, to) < before + bytes {
+                require(began.elapsed() < SETTLE_TIMEOUT, || format!("not within {SETTLE_TIMEOUT:?}"))?;
+                sleep(COUNT_INTERVAL).await;
+            }
+            Ok(())
+        };
+        self.step(format_args!("{node:?} receives {bytes} bytes"), received).await;
+    }
+
+    /// Allows nodes to stop by themselves until they are started again.
+    pub async fn excuse(&self, nodes: Nodes) {
+        let excuse = async |cluster: &mut TestCluster, node| {
+            cluster.excuse(node);
+            Ok(())
+        };
+        self.change("excuse", nodes, excuse).await;
+    }
+
+    /// Waits until these nodes stop by themselves with a message that contains `words`.
+    pub async fn expect_end(&self, nodes: Nodes, words: &str) {
+        let ended = async |cluster: &mut TestCluster, node| {
+            cluster.excuse(node);
+            let member = cluster.cluster.member(node)?;
+            let message = eventually(async || Some(member.check().err()?.to_string())).await?;
+            require(message.contains(words), || message.clone())
+        };
+        self.change("expect the end of", nodes, ended).await;
+    }
+
+    /// Changes nodes one after the other in a single step, and returns these nodes. If there is only one, it is
+    /// returned by its id.
+    pub(super) async fn change(
+        &self,
+        verb: &str,
+        nodes: Nodes,
+        change: impl AsyncFn(&mut TestCluster, NodeName) -> Verdict,
+    ) -> Nodes {
+        let changed = async {
+            let found = self.find(nodes).await?;
+            for node in &found {
+                change(&mut self.cluster(), *node).await?;
+            }
+            Ok(if let [node] = found[..] { node.into() } else { nodes })
+        };
+        self.step(format_args!("{verb} {nodes:?}"), changed).await
+    }
+}

@@ -1,0 +1,73 @@
+//! Steps for a cluster that begins with one disk.
+
+use super::{Stage, eventually, require};
+use crate::check::final_checks::wait_until_replicated;
+use crate::check::history::Outcome;
+use crate::check::verdict::Verdict;
+use crate::workload::checked_user::UploadMode;
+use dfs_client::ClientSettings;
+use dfs_core::id::Role;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::InvitedRole;
+use dfs_transport::key::OwnKey;
+use futures_util::future::try_join_all;
+use std::cell::Cell;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// One writer uploads files of each of these sizes, in bytes: small files, several chunks and several groups.
+const SIZES: [u64; 5] = [100, 20_000, 60_000, 300_000, 2_500_000];
+/// The time for which the cluster keeps each number of disks.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl Stage<'_> {
+    /// Lets the first host join with one disk, as `init` does, and starts the first storage node.
+    pub async fn found_with_one_disk(&self) {
+        let found = async {
+            let world = self.user.user.world();
+            let invitation = self.observer().joining().invite(InvitedRole::Storage, 1, Duration::from_secs(60)).await?;
+            let joiner = invitation.client(world, ClientSettings::default())?;
+            joiner
+                .joining()
+                .join(OwnKey::generate(world), "first", &[(Role::Storage, OwnKey::generate(world))])
+                .await?;
+            self.start_storage_node(0).await
+        };
+        self.step("found the cluster with one disk", found).await;
+    }
+
+    /// Starts the other storage nodes one after the other, while every upload must succeed. Then waits until all files have their
+    /// copies. This is one step, because the invariants require two copies of every file.
+    pub async fn grow_during_uploads(&self) {
+        let is_grown = Cell::new(false);
+        let write = async |size: u64| -> Verdict {
+            for number in (0..u64::MAX).take_while(|_| !is_grown.get()) {
+                let name = FileName::new(format!("{size}/{number}"))?;
+                let outcome = self.user.upload(&name, size, UploadMode::Plain).await?.outcome;
+                require(outcome == Outcome::Done, || format!("the upload of {name} has ended with {outcome:?}"))?;
+            }
+            Ok(())
+        };
+        let grow = async {
+            let nodes = self.cluster().cluster.storage.len();
+            for place in 1..nodes {
+                sleep(PAUSE).await;
+                self.start_storage_node(place).await?;
+            }
+            is_grown.set(true);
+            Ok(())
+        };
+        let both = async {
+            tokio::try_join!(try_join_all(SIZES.map(&write)), grow)?;
+            wait_until_replicated(&self.cluster(), self.user).await
+        };
+        self.step("add the other disks during uploads", both).await;
+    }
+
+    /// Starts a storage node for the first time, and waits until it has registered.
+    async fn start_storage_node(&self, place: usize) -> Verdict {
+        self.cluster().cluster.storage[place].start().await?;
+        let admin = self.observer().admin();
+        eventually(async || (admin.status().await.ok()?.storage_alive as usize > place).then_some(())).await
+    }
+}

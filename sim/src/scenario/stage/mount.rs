@@ -1,0 +1,115 @@
+//! Steps of programs that use two mounts and the plain client on one tree.
+
+use super::{Stage, require};
+use crate::workload::mount::{Call, Descriptor, Door, Program, Reply, SharedTree, change_one_file};
+use dfs_client::{FileName, InodeId};
+use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, Versioning};
+use dfs_mount::{AttributeRequest, Errno};
+
+impl<'s> Stage<'s> {
+    /// Mounts a directory on the machines of the users 1 and 2. No call may fail because of a fault.
+    pub async fn mount(&self) -> SharedTree<'s> {
+        self.step("mount a directory twice", SharedTree::start(self.users, false)).await
+    }
+
+    /// Makes calls one after the other. The model must explain their results.
+    pub async fn call(&self, tree: &mut SharedTree<'s>, door: Door, calls: impl IntoIterator<Item = Call>) {
+        for call in calls {
+            self.step(format!("{door:?}: {call}"), tree.call(door, call)).await;
+        }
+    }
+
+    /// Makes a call that must have this result, and that leaves the model as it is.
+    pub async fn call_aside(&self, tree: &mut SharedTree<'s>, door: Door, call: Call, expected: Result<Reply, Errno>) {
+        self.step(format!("{door:?}: {call}"), tree.call_aside(door, call, expected)).await;
+    }
+
+    /// Makes this many random calls.
+    pub async fn call_at_random(&self, tree: &mut SharedTree<'s>, count: u64) {
+        let mut random = self.cluster().fork_random();
+        let calls = async {
+            for _ in 0..count {
+                tree.step(&mut random).await?;
+            }
+            Ok(())
+        };
+        self.step(format_args!("{count} random calls"), calls).await;
+    }
+
+    /// Makes this many random calls, and a random step with snapshots after every third one.
+    pub async fn use_snapshots_at_random(&self, tree: &mut SharedTree<'s>, count: u64) {
+        let mut random = self.cluster().fork_random();
+        let steps = async {
+            for number in 0..count {
+                tree.step(&mut random).await?;
+                if number % 3 == 0 {
+                    Box::pin(tree.snapshot_step(&mut random)).await?;
+                }
+            }
+            Ok(())
+        };
+        self.step(format_args!("{count} random calls beside snapshots"), steps).await;
+    }
+
+    /// Lets programs in two mounts change each of this many files in random turns.
+    pub async fn change_files_in_turns(&self, files: u64, turns: u64) {
+        let (mut programs, mut random) = (self.start_programs().await, self.cluster().fork_random());
+        for name in (0..files).map(|number| format!("file-{number}")) {
+            let changes = change_one_file(&mut programs, &name, turns, &mut random);
+            self.step(format_args!("two mounts change {name}"), changes).await;
+        }
+    }
+
+    /// Sets the quota of the directory that programs have mounted.
+    pub async fn limit_programs(&self, quota: Quota) {
+        let set = async { Ok(self.observer().tree().set_quota(FileName::new("shared")?, quota).await?) };
+        self.step(format_args!("set {quota:?}"), set).await;
+    }
+
+    /// Makes the directory that programs have mounted a bucket with versioning. Returns its id.
+    pub async fn keep_versions_of_programs(&self) -> InodeId {
+        let enable = async {
+            let (client, owner) = (self.observer(), "owner");
+            client.users().add(owner, None).await?;
+            client.buckets().set_limit(owner, 1).await?;
+            let (name, owner, acl) = ("shared".parse()?, Some(owner.to_owned()), Default::default());
+            let request = CreateBucket { name, owner, adopts: true, has_locking: false, acl };
+            let bucket = client.buckets().create(&request).await?.directory;
+            client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
+            Ok(bucket)
+        };
+        self.step("make the mounted directory a bucket with versioning", enable).await
+    }
+
+    /// Requires that a bucket has this many versions and delete markers.
+    pub async fn expect_versions(&self, bucket: InodeId, count: usize) {
+        let counted = async {
+            let [prefix, delimiter, after] = Default::default();
+            let keys = KeySelection { bucket, prefix, delimiter, after, limit: 100 };
+            let found = self.observer().objects().list_versions(keys, None).await?.items.len();
+            require(found == count, || format!("{found} versions"))
+        };
+        self.step(format_args!("the bucket has {count} versions"), counted).await;
+    }
+
+    /// Sets the mode of an open file.
+    pub async fn change_mode(&self, program: &Program<'s>, descriptor: Descriptor, mode: u32) {
+        let request = AttributeRequest { mode: Some(mode), ..AttributeRequest::default() };
+        let change = async { Ok(program.set_attributes(descriptor, request).await?) };
+        self.step(format_args!("chmod {mode:o}"), change).await;
+    }
+
+    /// Requires that a file has this mode.
+    pub async fn expect_mode(&self, program: &Program<'s>, name: &str, mode: u16) {
+        let check = async {
+            let found = program.stat(name).await?.mode;
+            require(found == mode, || format!("{found:o}"))
+        };
+        self.step(format_args!("{name} has the mode {mode:o}"), check).await;
+    }
+
+    /// Reads the whole tree through every door, and unmounts it.
+    pub async fn unmount(&self, tree: SharedTree<'s>) {
+        self.step("read everything, and unmount", tree.finish()).await;
+    }
+}

@@ -1,0 +1,51 @@
+//! Steps that make the background tasks of a mount panic.
+
+use super::{Stage, eventually, require};
+use crate::workload::mount::Program;
+use dfs_core::task::TaskName;
+use dfs_mount::MountError;
+use dfs_transport::world::{Scope, TaskFailure};
+
+fn scope_of<'s>(program: &Program<'s>) -> &'s Scope {
+    &program.machine().user.world().scope
+}
+
+impl<'s> Stage<'s> {
+    /// Makes a task of the program's mount panic, now or when it next runs.
+    pub async fn panic_in_mount(&self, program: &Program<'s>, task: TaskName) {
+        let injection = async {
+            scope_of(program).inject_panic(task, 0);
+            Ok(())
+        };
+        self.step(format_args!("{task} panics"), injection).await;
+    }
+
+    /// Makes a loop of the program's mount panic, and requires that it restarts.
+    pub async fn restart_in_mount(&self, program: &Program<'s>, task: TaskName) {
+        let restarts = || scope_of(program).task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
+        let earlier_restarts = restarts();
+        self.panic_in_mount(program, task).await;
+
+        let restart = async {
+            eventually(async || (restarts() > earlier_restarts).then_some(())).await?;
+            require(!program.files().has_failed(), || "the mount has failed".to_owned())
+        };
+        self.step(format_args!("{task} restarts"), restart).await;
+    }
+
+    /// Waits until the program's mount has failed.
+    pub async fn until_mount_fails(&self, program: &Program<'s>) {
+        self.step("the mount fails", eventually(async || program.files().has_failed().then_some(()))).await;
+    }
+
+    /// Stops the program's mount, as its process does. The mount must report the panic of `cause`.
+    pub async fn stop_failed_mount(&self, program: &Program<'s>, cause: TaskName) {
+        let stop = async {
+            let outcome = eventually(async || Some(program.files().stop().await)).await?;
+            let names_cause =
+                matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
+            require(names_cause, || format!("{outcome:?}"))
+        };
+        self.step(format_args!("the mount stops because of {cause}"), stop).await;
+    }
+}

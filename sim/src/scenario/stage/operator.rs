@@ -1,0 +1,108 @@
+//! Steps of an operator.
+
+use super::{Nodes, Stage, eventually, require};
+use crate::cluster::operator;
+use dfs_client::report::EventReport;
+use dfs_client::{FileName, Replace};
+use dfs_core::id::NodeName;
+use dfs_core::meta::CopyChange;
+use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
+use std::time::Duration;
+
+impl Stage<'_> {
+    /// Changes the mode of a storage node. Returns the node.
+    pub async fn set_mode(&self, node: Nodes, mode: NodeMode) -> Nodes {
+        let set = async {
+            let node = self.find(node).await?[0];
+            self.observer().admin().set_node_mode(node.id, mode).await?;
+            Ok(node.into())
+        };
+        self.step(format_args!("set {node:?} to {mode}"), set).await
+    }
+
+    /// Begins the maintenance of a storage node. Returns the node.
+    pub async fn begin_maintenance(&self, node: Nodes, time: Duration) -> Nodes {
+        let now = self.step("read the time", self.summary()).await.cluster_time;
+        self.set_mode(node, NodeMode::Maintenance { until: now.plus(time) }).await
+    }
+
+    /// Waits until no chunk needs a draining storage node any more.
+    pub async fn until_drained(&self, node: Nodes) {
+        let drained = async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
+        self.step(format_args!("{node:?} is drained"), drained).await;
+    }
+
+    /// Copies a file. The oracle does not know the copy.
+    pub async fn copy(&self, from: &str, to: &str) {
+        let copied = async {
+            let from = FileName::new(from)?;
+            Ok(self.observer().tree().copy(from, FileName::new(to)?, Replace::Any).await?)
+        };
+        self.step(format_args!("copy {from} to {to}"), copied).await;
+    }
+
+    /// Waits until exactly these files have chunks with too few live copies.
+    pub async fn expect_at_risk(&self, names: &[&str]) {
+        let are_listed = async || {
+            let mut listed = Vec::new();
+            self.observer().admin().count_copies(None, |file| listed.push(file.name.to_string())).await.ok()?;
+            (listed == names).then_some(())
+        };
+        self.step(format_args!("{names:?} lack copies"), eventually(are_listed)).await;
+    }
+
+    /// Loses all metadata disks, and recovers from a backup that lacks one file.
+    pub async fn recover_older_backup(&self, node: Nodes) {
+        let recover =
+            async |cluster: &mut _, node| operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await;
+        self.change("recover an older backup on", node, recover).await;
+    }
+
+    /// Restarts a storage node in another zone.
+    pub async fn move_to_zone(&self, node: Nodes, zone: u64) {
+        let restart = async |cluster: &mut _, node| operator::move_to_zone(cluster, self.users[1], node, zone).await;
+        self.change("change the zone of", node, restart).await;
+    }
+
+    /// Waits until rebalancing has stopped.
+    pub async fn until_balanced(&self) {
+        self.step("rebalancing stops", operator::until_balanced(self.users[1])).await;
+    }
+
+    /// Changes the number of copies of a file or directory.
+    pub async fn set_replication(&self, name: &str, copies: u8) {
+        let set = async { Ok(self.observer().tree().set_replication(FileName::new(name)?, Some(copies)).await?) };
+        self.step(format_args!("{name} gets {copies} copies"), set).await;
+    }
+
+    /// Waits until the numbers of chunks on the disks of all storage nodes, in their order, are right.
+    pub async fn expect_chunks(&self, words: &str, are_right: impl Fn(&[u64]) -> bool) {
+        let are_stored = async || {
+            let nodes = self.observer().admin().nodes().await.ok()?.storage;
+            let chunks: Vec<u64> = nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
+            are_right(&chunks).then_some(())
+        };
+        self.step(words, eventually(are_stored)).await;
+    }
+
+    /// Requires that no copy on a storage node was ever recorded as damaged.
+    pub async fn expect_no_damage(&self, node: Nodes) {
+        let client = self.observer();
+        let has_none = async |_: &mut _, node: NodeName| {
+            let receipts = client.admin().receipts(ReceiptFilter::Node(node.id), usize::MAX).await?;
+            let damage = receipts.iter().find(|receipt| receipt.change == CopyChange::Damaged);
+            require(damage.is_none(), || format!("{damage:?}"))
+        };
+        self.change("look for damage on", node, has_none).await;
+    }
+
+    /// Waits until there are events with these texts, in this order.
+    pub async fn expect_events(&self, texts: &[&str]) {
+        let are_listed = async || {
+            let events = self.observer().admin().events(0).await.ok()?;
+            let mut events = events.iter().map(|(number, event)| EventReport::new(*number, event));
+            texts.iter().all(|text| events.any(|event| event.text.contains(text))).then_some(())
+        };
+        self.step(format_args!("the events {texts:?}"), eventually(are_listed)).await;
+    }
+}

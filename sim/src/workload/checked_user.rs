@@ -1,0 +1,408 @@
+//! Operations of simulated users. Each operation is recorded in the history and must end within a time limit. Its
+//! result is compared with the oracle, which records what the system has promised.
+
+mod attack;
+mod composed;
+mod listing;
+mod rename;
+mod resume;
+mod settings;
+mod version;
+
+pub use attack::TOKENS_ARE_CHECKED;
+pub use listing::LISTINGS_ARE_ORDERED;
+use parking_lot::Mutex;
+pub use settings::{DetectionWindows, SETTINGS_ARE_ATOMIC};
+pub use version::VERSIONS_ARE_NOT_MIXED;
+
+use crate::check::history::{History, Operation, Outcome};
+use crate::check::oracle::{ContentId, Oracle, UploadAttempt};
+use crate::check::verdict::{AnyError, Failure, Tally};
+use crate::cluster::User;
+use crate::workload::content::{Content, ContentChecker};
+use crate::world::trace::Trace;
+use composed::ComposedFiles;
+use dfs_client::{ClientError, DownloadRequest, Progress, Replace, Resume, UploadRequest};
+use dfs_core::id::InodeId;
+use dfs_core::limit::DISK_PIECE_BYTES;
+use dfs_core::name::FileName;
+use dfs_core::range::ByteRange;
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
+use std::future::Future;
+use std::io::Cursor;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Chunk size of most uploads. It is small, so that small files have many chunks. Each 16 consecutive chunks (1 MiB)
+/// are assigned to the same storage nodes.
+pub const CHUNK_BYTES: u32 = 64 * 1024;
+
+/// Chunk size of some uploads. Nodes write such chunks in several pieces, so a crash can leave them half written.
+pub const LARGE_CHUNK_BYTES: u32 = 1024 * 1024;
+const _: () = assert!(LARGE_CHUNK_BYTES as usize > DISK_PIECE_BYTES);
+
+/// Time limit of each user operation. It is longer than all timeouts of a client together.
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Time for which a pipe with [`UploadMode::Idle`] is idle.
+pub const PIPE_IDLE: Duration = Duration::from_secs(2);
+
+pub const OPERATIONS_END: &str = "operations-end";
+pub const BYTES_ARE_CORRECT: &str = "bytes-are-correct";
+pub const ONLY_WRITTEN_DATA_IS_SEEN: &str = "only-written-data-is-seen";
+
+/// What all simulated users of a run share: the records of their operations and of the files that must exist.
+#[derive(Debug)]
+pub struct SharedRecords {
+    pub oracle: Oracle,
+    pub history: History,
+    pub tally: Tally,
+    pub trace: Trace,
+    /// If set, one of this many uploads has large chunks.
+    pub large_chunks_every: Option<u64>,
+    /// True if half of the overwrites replace any file, not only the one that they have seen.
+    pub replaces_any: bool,
+    /// The files that users append to, edit and copy.
+    pub(crate) composed: ComposedFiles,
+    /// When each snapshot of the whole tree was taken.
+    pub snapshot_times: Mutex<Vec<Instant>>,
+}
+
+impl SharedRecords {
+    pub fn new(tally: Tally, trace: Trace) -> SharedRecords {
+        SharedRecords {
+            oracle: Oracle::default(),
+            history: History::new(),
+            tally,
+            trace,
+            large_chunks_every: None,
+            replaces_any: false,
+            composed: ComposedFiles::default(),
+            snapshot_times: Mutex::default(),
+        }
+    }
+}
+
+/// How an upload gets its data, and how the upload ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UploadMode {
+    /// The client knows the size of the file from the start.
+    Plain,
+    /// The client does not know the size of the file, as when it reads from a pipe.
+    Piped,
+    /// A pipe that is idle for [`PIPE_IDLE`] at this byte offset. The caller limits the time of the upload.
+    Idle(u64),
+    /// Reading the source fails at this byte offset.
+    Failing(u64),
+    /// The client disappears after this time, during the upload.
+    Vanishing(Duration),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationResult {
+    pub outcome: Outcome,
+    /// The result or error message that the user sees.
+    pub message: String,
+}
+
+/// A simulated user whose operations are recorded and checked.
+#[derive(Clone, Copy)]
+pub struct CheckedUser<'w> {
+    pub number: u64,
+    pub user: &'w User,
+    pub shared: &'w SharedRecords,
+}
+
+impl CheckedUser<'_> {
+    /// Waits for an operation. Fails if the operation does not end within the time limit.
+    async fn finish<T>(
+        &self,
+        what: &'static str,
+        name: &FileName,
+        operation: impl Future<Output = T>,
+    ) -> Result<T, AnyError> {
+        self.shared.tally.checked(OPERATIONS_END, 1);
+        timeout(OPERATION_TIMEOUT, self.user.process().run(operation)).await.map_err(|_| {
+            let detail = format!("user {}: {what} of {name} did not end within {OPERATION_TIMEOUT:?}", self.number);
+            Failure::liveness(OPERATIONS_END, detail).into()
+        })
+    }
+
+    /// Runs an operation and records it in the history. The operation returns its outcome and a message.
+    async fn record(
+        &self,
+        what: &'static str,
+        name: &FileName,
+        operation: Operation,
+        running: impl Future<Output = Result<(Outcome, String), AnyError>>,
+    ) -> Result<OperationResult, AnyError> {
+        let call = self.shared.history.invoke(self.number, name, operation);
+        let began = Instant::now();
+        let (outcome, message) = running.await?;
+        self.shared.history.respond(call, outcome);
+        Ok(self.log(what, name, began, outcome, message))
+    }
+
+    /// Adds an operation to the counts and the trace of the run.
+    fn log(
+        &self,
+        what: &'static str,
+        name: &FileName,
+        began: Instant,
+        outcome: Outcome,
+        message: String,
+    ) -> OperationResult {
+        self.shared.tally.operation(what, outcome_name(outcome));
+        let message = message.replace('\n', "; ");
+        let (user, took) = (self.number, began.elapsed());
+        self.shared.trace.record(what, format_args!("user-{user} {name}: {message} ({} ms)", took.as_millis()));
+        OperationResult { outcome, message }
+    }
+
+    /// Uploads a new file of `length` bytes.
+    pub async fn upload(&self, name: &FileName, length: u64, mode: UploadMode) -> Result<OperationResult, AnyError> {
+        let attempt = self.shared.oracle.begin_upload(name, length);
+        self.send("upload", attempt, name, mode, &()).await
+    }
+
+    /// Uploads a file of `length` bytes that replaces the existing file with this name.
+    pub async fn overwrite(&self, name: &FileName, length: u64, mode: UploadMode) -> Result<OperationResult, AnyError> {
+        let attempt = self.shared.oracle.begin_overwrite(name, length);
+        self.send("overwrite", attempt, name, mode, &()).await
+    }
+
+    async fn send(
+        &self,
+        what: &'static str,
+        attempt: UploadAttempt,
+        name: &FileName,
+        mode: UploadMode,
+        progress: &dyn Progress,
+    ) -> Result<OperationResult, AnyError> {
+        let content = attempt.id;
+        let operation =
+            if attempt.overwrites { Operation::Overwrite { content } } else { Operation::Create { content } };
+        self.record(what, name, operation, async {
+            let sending = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
+            let result = match mode {
+                UploadMode::Vanishing(after) => timeout(after, self.user.process().run(sending)).await.ok(),
+                UploadMode::Idle(_) => Some(self.user.process().run(sending).await),
+                _ => Some(self.finish(what, name, sending).await?),
+            };
+            let (outcome, message) = match result {
+                None => (Outcome::Unknown, "its client vanished".to_owned()),
+                Some(Ok(info)) => {
+                    self.shared.oracle.upload_acknowledged(&attempt, &info);
+                    (Outcome::Done, format!("file {}, {} bytes", info.inode, info.size))
+                }
+                Some(Err(ClientError::NameExists { .. })) => (Outcome::Exists, "exists".to_owned()),
+                Some(Err(error @ ClientError::Replaced { .. })) => (Outcome::Exists, error.to_string()),
+                // The client commits only after it has read the whole source.
+                Some(Err(error @ ClientError::Source(_))) => (Outcome::Failed, error.to_string()),
+                Some(Err(error)) => (Outcome::Unknown, error.to_string()),
+            };
+            if matches!(outcome, Outcome::Exists | Outcome::Failed) {
+                self.shared.oracle.upload_refused(&attempt);
+            }
+            Ok((outcome, message))
+        })
+        .await
+    }
+
+    fn request<'a>(&self, attempt: &UploadAttempt, name: &FileName, progress: &'a dyn Progress) -> UploadRequest<'a> {
+        let mut request = UploadRequest::new(name.clone(), attempt.attributes());
+        request.replace = match attempt.overwrites {
+            true if self.shared.replaces_any && attempt.id.is_multiple_of(2) => Replace::Any,
+            true => Replace::Unchanged,
+            false => Replace::Never,
+        };
+        // An upload resumes an earlier one only if the modification time is the same. Each content has its own.
+        request.resume = Resume::SameTime;
+        let large = self.shared.large_chunks_every.is_some_and(|every| attempt.id.is_multiple_of(every));
+        let chunk_bytes = if large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES };
+        request.chunk_size = Some(ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid"));
+        request.progress = progress;
+        request
+    }
+
+    /// Deletes the file with this name.
+    pub async fn delete(&self, name: &FileName) -> Result<OperationResult, AnyError> {
+        let deletion = self.user.client().tree().delete(name.clone(), None);
+        self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
+    }
+
+    /// Looks up the id of the file with this name, and deletes the name if that file still has it. Fails if the file does not exist.
+    pub async fn delete_by_id(&self, name: &FileName) -> Result<OperationResult, AnyError> {
+        let info = self.finish("stat", name, self.user.client().tree().stat(name.clone())).await??;
+        let deletion = self.user.client().tree().delete(name.clone(), Some(info.inode));
+        self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
+    }
+
+    /// Looks up the id of the file with this name, and deletes the file with a request that can delete many files.
+    pub async fn delete_listed(&self, name: &FileName) -> Result<OperationResult, AnyError> {
+        let client = self.user.client();
+        let deletion = async {
+            let info = client.tree().stat(name.clone()).await?;
+            let listed = vec![DeleteFile { path: name.clone().into(), expected: Some(info.inode) }];
+            Ok((client.tree().delete_listed(listed).await? == [true]).then_some(info.inode))
+        };
+        self.record_deletion(name, deletion).await
+    }
+
+    /// Runs a deletion and records it in the history. It returns the id of the deleted file, or `None` if the file was
+    /// replaced after its id was looked up.
+    async fn record_deletion(
+        &self,
+        name: &FileName,
+        deletion: impl Future<Output = Result<Option<InodeId>, ClientError>>,
+    ) -> Result<OperationResult, AnyError> {
+        self.shared.oracle.begin_removal(name);
+        self.record("delete", name, Operation::Delete, async {
+            let (outcome, message) = match self.finish("delete", name, deletion).await? {
+                Ok(Some(file)) => (Outcome::Done, format!("file {file}")),
+                Ok(None) => (Outcome::Unknown, "replaced".to_owned()),
+                Err(ClientError::NotFound { .. }) => (Outcome::NotFound, "not found".to_owned()),
+                Err(error) => (Outcome::Unknown, error.to_string()),
+            };
+            if outcome != Outcome::Unknown {
+                self.shared.oracle.end_removal(name);
+            }
+            Ok((outcome, message))
+        })
+        .await
+    }
+
+    /// Reads the metadata of a file.
+    pub async fn stat(&self, name: &FileName) -> Result<OperationResult, AnyError> {
+        let stat = self.user.client().tree().stat(name.clone());
+        self.record("stat", name, Operation::Stat, async { self.found(self.finish("stat", name, stat).await?) }).await
+    }
+
+    /// Reads a whole file and checks every byte. With `by_id`, looks up the file's id first and reads the file by its
+    /// id.
+    pub async fn read(&self, name: &FileName, by_id: bool) -> Result<OperationResult, AnyError> {
+        self.record("read", name, Operation::Read, async {
+            self.found(self.finish("read", name, self.read_whole(name, by_id)).await??)
+        })
+        .await
+    }
+
+    async fn read_whole(&self, name: &FileName, by_id: bool) -> Result<Result<FileInfo, ClientError>, AnyError> {
+        let client = self.user.client();
+        let opened = async {
+            let named = FileTarget::from(name.clone());
+            let target = if by_id { FileTarget::Inode(client.tree().stat(named).await?.inode) } else { named };
+            client.open(target, &DownloadRequest::default()).await
+        };
+        let reader = match opened.await {
+            Ok(reader) => reader,
+            Err(error) => return Ok(Err(error)),
+        };
+        let info = reader.file().clone();
+        let mut checker = self.content(&info)?.1.checker();
+        let outcome = checker.read(reader).await;
+        self.check_bytes(&info, &checker, outcome.is_ok().then_some(info.size))?;
+        Ok(outcome.map(|()| info))
+    }
+
+    /// Reads a range of a file and checks every byte.
+    pub async fn read_range(&self, name: &FileName, range: ByteRange) -> Result<OperationResult, AnyError> {
+        self.record("read", name, Operation::Read, async {
+            let read = self.finish("read", name, self.download_range(name, range)).await?;
+            if let Ok((info, bytes)) = &read {
+                let span = range.resolve(info.size)?;
+                let mut checker = self.content(info)?.1.checker_from(span.offset);
+                checker.check(bytes);
+                self.check_bytes(info, &checker, Some(span.offset + span.length))?;
+            }
+            self.found(read.map(|(info, _)| info))
+        })
+        .await
+    }
+
+    /// Reads the first `bytes` bytes of a file, like a download that is interrupted.
+    pub async fn read_prefix(&self, name: &FileName, bytes: u64) -> Result<Vec<u8>, AnyError> {
+        let range = ByteRange::From { first: 0, last: Some(bytes.saturating_sub(1)) };
+        Ok(self.finish("read", name, self.download_range(name, range)).await??.1)
+    }
+
+    async fn download_range(&self, name: &FileName, range: ByteRange) -> Result<(FileInfo, Vec<u8>), ClientError> {
+        let client = self.user.client();
+        let info = client.tree().stat(name.clone()).await?;
+        let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
+        let bytes = client.download(&info, &request)?.read_all().await?;
+        Ok((info, bytes))
+    }
+
+    /// Resumes an interrupted download: keeps the correct part of `copy` and reads the rest of the file.
+    pub async fn resume_read(&self, name: &FileName, mut copy: Vec<u8>) -> Result<(), AnyError> {
+        let client = self.user.client();
+        let reading = async {
+            let info = client.tree().stat(name.clone()).await?;
+            let first = client.verified_prefix(&info, Cursor::new(copy.clone())).await?;
+            copy.truncate(usize::try_from(first).unwrap_or(copy.len()));
+            if first < info.size {
+                let range = Some(ByteRange::From { first, last: None });
+                let request = DownloadRequest { range, ..DownloadRequest::default() };
+                copy.extend(client.download(&info, &request)?.read_all().await?);
+            }
+            Ok::<_, ClientError>((info, first))
+        };
+        let (info, first) = self.finish("read", name, reading).await??;
+        self.shared.trace.record("read", format_args!("{name}: resumed at {first} of {} bytes", info.size));
+        let mut checker = self.content(&info)?.1.checker();
+        checker.check(&copy);
+        Ok(self.check_bytes(&info, &checker, Some(info.size))?)
+    }
+
+    /// Converts the result of looking up a file into an outcome and a message.
+    fn found(&self, found: Result<FileInfo, ClientError>) -> Result<(Outcome, String), AnyError> {
+        Ok(match found {
+            Ok(info) => (Outcome::Found(self.content(&info)?.0), format!("file {}, {} bytes", info.inode, info.size)),
+            Err(ClientError::NotFound { .. }) => (Outcome::Absent, "not found".to_owned()),
+            Err(error) => (Outcome::Unknown, error.to_string()),
+        })
+    }
+
+    /// Returns the content that was uploaded as this file. Fails if there was no such upload.
+    fn content(&self, info: &FileInfo) -> Result<(ContentId, Content), Failure> {
+        self.shared.tally.checked(ONLY_WRITTEN_DATA_IS_SEEN, 1);
+        let content = self.shared.oracle.content_of(info);
+        content.map_err(|wrong| Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, wrong))
+    }
+
+    /// Checks the bytes that were read from a file. `end` is the offset that a successful read must have reached.
+    fn check_bytes(&self, info: &FileInfo, checker: &ContentChecker, end: Option<u64>) -> Result<(), Failure> {
+        self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
+        let wrong = match checker.verdict() {
+            Err(wrong) => wrong.to_string(),
+            Ok(position) => match end.filter(|end| *end != position) {
+                Some(end) => format!("the read succeeded, but ended at byte {position} instead of {end}"),
+                None => return Ok(()),
+            },
+        };
+        Err(Failure::correctness(BYTES_ARE_CORRECT, format!("{}: {wrong}", info.name)))
+    }
+}
+
+fn source(attempt: &UploadAttempt, mode: UploadMode) -> crate::workload::content::ContentSource {
+    let source = attempt.content.source();
+    match mode {
+        UploadMode::Plain | UploadMode::Vanishing(_) => source,
+        UploadMode::Piped => source.of_unknown_size(),
+        UploadMode::Idle(at) => source.of_unknown_size().idle_at(at, PIPE_IDLE),
+        UploadMode::Failing(at) => source.failing_at(at),
+    }
+}
+
+/// Returns the name of an outcome for reports.
+fn outcome_name(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Done | Outcome::Found(_) | Outcome::Present => "done",
+        Outcome::Exists => "exists",
+        Outcome::NotFound | Outcome::Absent => "not found",
+        Outcome::Failed => "refused",
+        Outcome::Unknown => "unknown",
+    }
+}

@@ -1,0 +1,242 @@
+//! The matrix: random operations through the client, a mount and the operations of a gateway, in each kind of place.
+
+mod model;
+
+pub use model::{Place, run};
+
+use crate::check::verdict::AnyError;
+use crate::cluster::{Gateway, User};
+use crate::workload::mount::{Call, Kernel, Reply, mount};
+use bytes::Bytes;
+use dfs_client::{
+    Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, RollbackRequest, StageRequest, UploadRequest,
+};
+use dfs_core::id::InodeId;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{
+    ACCESS_ACL, BucketChange, CommitTarget, CreateBucket, DeleteObject, ExtendedAttributes, ExtendedChange,
+    FileAttributes, FileOwner, ListEntry, Locking, METADATA_ATTRIBUTE, MoveName, NewObject, ObjectKey,
+    ObjectProperties, OpenObject, Quota, RetentionMode, RetentionPeriod, UploadTarget, Versioning, posix_mode,
+};
+use dfs_mount::{AttributeRequest, Errno, InodeNumber};
+use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Door, Doors, Facts, Kind, METADATA, Operation};
+
+/// The simulated interfaces (client, mount and S3) to one place.
+pub struct SimulatedDoors<'w> {
+    admin: &'w User,
+    name: FileName,
+    directory: InodeId,
+    kernel: Kernel,
+    signed: Client,
+    /// The doors to the target of its mirror.
+    target: Option<Box<SimulatedDoors<'w>>>,
+}
+
+impl<'w> SimulatedDoors<'w> {
+    /// Creates a place, and its owner. Must run in the process of `admin`.
+    pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedDoors<'w>, AnyError> {
+        let mut doors = SimulatedDoors::named(admin, gateway, place, place.directory()).await?;
+        if place == Place::Mirrored {
+            let target = SimulatedDoors::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
+            let [source_role, target_role] = [&doors, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
+            let user = &admin.client().identity().name;
+            admin.client().users().add(user, None).await?;
+            source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
+            target_role.add(&source_role, &Default::default()).await?;
+            doors.target = Some(Box::new(target));
+        }
+        Ok(doors)
+    }
+
+    async fn named(
+        admin: &'w User,
+        gateway: &Gateway,
+        place: Place,
+        owner: String,
+    ) -> Result<SimulatedDoors<'w>, AnyError> {
+        let (client, (user, group)) = (admin.client(), DIRECTORY_OWNER);
+        let name = FileName::new(&owner)?;
+        let attributes = FileAttributes {
+            mode: Some(DIRECTORY_MODE.into()),
+            owner: Some(FileOwner { user, group }),
+            ..FileTime(0).into()
+        };
+        let directory = client.tree().make_directory(name.clone(), attributes).await?.inode;
+        client.users().add(&owner, None).await?;
+        let signed = gateway.signed_by(&client.access_keys().create(Some(&owner)).await?.info.signer());
+        if place == Place::Quota {
+            client.tree().set_quota(name.clone(), Quota { bytes: Some(1 << 20), files: Some(1000) }).await?;
+        } else if place >= Place::Bucket {
+            let (name, acl) = (owner.parse()?, Default::default());
+            client
+                .buckets()
+                .create(&CreateBucket { name, owner: Some(owner), adopts: true, has_locking: false, acl })
+                .await?;
+        }
+        if place >= Place::Versioned {
+            client.buckets().change(directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        }
+        if place == Place::Locked {
+            let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
+            client.buckets().change(directory, BucketChange::Locking(Locking { default })).await?;
+        }
+        Ok(SimulatedDoors { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
+    }
+
+    async fn use_client(&self, operation: &Operation) -> Result<(), AnyError> {
+        let (client, tree) = (self.admin.client(), self.admin.client().tree());
+        let (name, other) = (self.name.join(operation.name.as_bytes())?, self.name.join(operation.other.as_bytes())?);
+        match operation.kind {
+            Kind::Store => {
+                let request = UploadRequest {
+                    replace: Replace::Any,
+                    ..UploadRequest::new(name, FileAttributes::from(FileTime(0)))
+                };
+                Box::pin(client.upload(Bytes::from(operation.bytes.clone()), request)).await?;
+            }
+            Kind::Append => drop(Box::pin(client.append(&name.to_string(), &operation.bytes[..])).await?),
+            Kind::Rename => drop(
+                tree.rename(MoveName { from: name.into(), to: other.into(), replaces: true, expected: None }).await?,
+            ),
+            Kind::Copy => drop(Box::pin(tree.copy(name, other, Replace::Any)).await?),
+            Kind::Delete => drop(tree.delete(name, None).await?),
+            Kind::Undelete => drop(Box::pin(tree.restore(&name, name.clone(), Replace::Any)).await?),
+            Kind::Chmod | Kind::Chown | Kind::SetAcl => panic!("the client has no cell for {operation:?}"),
+        }
+        Ok(())
+    }
+
+    async fn use_mount(&mut self, operation: &Operation) -> Result<(), Errno> {
+        let &Operation { kind, name, other, ref bytes, mode, owner: (user, group), .. } = operation;
+        let (files, path) = (self.kernel.files().clone(), name.to_owned());
+        let inode = async || Ok::<_, Errno>(files.look_up(InodeNumber::ROOT, name.as_ref()).await?.attributes.number);
+        let change = async |request| files.set_attributes(inode().await?, request).await.map(drop);
+        let call = match kind {
+            Kind::Store => Call::WriteFile(path, bytes.clone().into()),
+            Kind::Append => Call::AppendFile(path, bytes.clone().into()),
+            Kind::Rename => Call::Rename(path, other.to_owned()),
+            Kind::Delete => Call::Unlink(path),
+            Kind::Chmod => return change(AttributeRequest { mode: Some(mode), ..Default::default() }).await,
+            Kind::Chown => {
+                return change(AttributeRequest { user: Some(user), group: Some(group), ..Default::default() }).await;
+            }
+            Kind::SetAcl => {
+                let change = ExtendedChange { name: ACCESS_ACL.to_owned(), value: Some(ACL.into()) };
+                return files.set_extended(inode().await?, change, None).await;
+            }
+            Kind::Copy | Kind::Undelete => panic!("a mount has no cell for {operation:?}"),
+        };
+        self.kernel.execute(&call).await.map(drop)
+    }
+
+    async fn use_gateway(&self, operation: &Operation) -> Result<(), AnyError> {
+        let (key, objects) = (ObjectKey::new(self.directory, operation.name)?, self.signed.objects());
+        if operation.kind == Kind::Delete {
+            let deletion = DeleteObject { key, version: None, condition: Default::default() };
+            return Ok(objects.delete(&[deletion], false).await?.remove(0).map(drop)?);
+        }
+        let extended =
+            ExtendedAttributes(METADATA.map(|name| (format!("{METADATA_ATTRIBUTE}{name}"), b"1".to_vec())).into());
+        let (request, properties) =
+            (StageRequest::new(UploadTarget::Replace(key.path())), ObjectProperties { extended, ..Default::default() });
+        let target =
+            CommitTarget::Object(NewObject { key, condition: Default::default(), digests: None, properties }.into());
+        let put =
+            objects.put(Bytes::from(operation.bytes.clone()), request, |_| async { Ok::<_, ClientError>(target) });
+        Ok(Box::pin(put).await.map(drop)?)
+    }
+
+    async fn find(&mut self, door: Door, name: &str) -> Result<Option<Facts>, AnyError> {
+        let metadata = |has: &dyn Fn(&String) -> bool| {
+            METADATA.into_iter().filter(|it| has(&format!("{METADATA_ATTRIBUTE}{it}"))).collect()
+        };
+        Ok(Some(match door {
+            Door::Client => {
+                let (client, name) = (self.admin.client(), self.name.join(name.as_bytes())?);
+                let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else { return Ok(None) };
+                let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
+                Facts { bytes: Box::pin(client.get(&name.to_string())).await?, mode, ..Facts::default() }
+            }
+            Door::Mount => {
+                let bytes = match self.kernel.execute(&Call::ReadFile(name.to_owned())).await {
+                    Ok(Reply::Bytes(bytes)) => bytes.into(),
+                    Ok(_) | Err(Errno::NOENT) => return Ok(None),
+                    Err(error) => return Err(error.into()),
+                };
+                let mut shown = self.kernel.files().attributes(InodeNumber::ROOT).await?;
+                for component in name.split('/') {
+                    shown = self.kernel.files().look_up(shown.number, component.as_ref()).await?.attributes;
+                }
+                let names = self.kernel.files().extended_names(shown.number).await?;
+                let (owner, has_acl) =
+                    ((shown.owner.user, shown.owner.group), names.iter().any(|name| name == ACCESS_ACL));
+                Facts {
+                    bytes,
+                    mode: shown.mode.into(),
+                    owner,
+                    has_acl,
+                    metadata: metadata(&|name| names.contains(name)),
+                }
+            }
+            Door::S3 => {
+                let open = OpenObject {
+                    key: ObjectKey::new(self.directory, name)?,
+                    version: None,
+                    parts: Default::default(),
+                    locates: true,
+                };
+                let object = match self.signed.objects().open(&open).await {
+                    Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                    object => object?,
+                };
+                let (span, mut bytes) = ((0..object.summary.size).into(), Vec::new());
+                // A delete marker has no bytes.
+                let Some(mut reader) = self.signed.objects().read(&object, span, &DownloadRequest::default()) else {
+                    return Ok(None);
+                };
+                while let Some(piece) = reader.next().await? {
+                    bytes.extend(piece);
+                }
+                Facts { bytes, metadata: metadata(&|name| object.extended.0.contains_key(name)), ..Facts::default() }
+            }
+        }))
+    }
+}
+
+impl Doors for SimulatedDoors<'_> {
+    async fn perform(&mut self, operation: &Operation) -> Result<(), String> {
+        match operation.door {
+            Door::Client => Box::pin(self.use_client(operation)).await.map_err(|error| error.to_string()),
+            Door::Mount => Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string()),
+            Door::S3 => Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string()),
+        }
+    }
+
+    async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String> {
+        Box::pin(self.find(door, name)).await.map_err(|error| error.to_string())
+    }
+
+    async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {
+        let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
+        snapshots.create(name).await.map(drop).map_err(|failure| failure.message)
+    }
+
+    async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
+        let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
+        let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
+        let done = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
+        done.check().map_err(|failure| failure.message)
+    }
+
+    async fn mirror(&mut self) -> Result<&mut Self, String> {
+        let (client, target) = (self.admin.client(), self.target.as_mut().ok_or("the place has no mirror")?);
+        let (mirrors, progress) = (client.mirrors(Some(target.name.clone())), Default::default());
+        Box::pin(mirrors.run_round(client, Default::default(), &progress)).await.map_err(|error| error.to_string())?;
+        Ok(target)
+    }
+
+    async fn usage(&mut self) -> Result<(u64, u64), String> {
+        let usage = self.admin.client().tree().usage(self.name.clone()).await.map_err(|error| error.to_string())?.usage;
+        Ok((usage.bytes, usage.unnamed.map_or(0, |unnamed| unnamed.kept_bytes)))
+    }
+}

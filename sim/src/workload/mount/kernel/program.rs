@@ -1,0 +1,199 @@
+//! Processes that share the kernel of one mount, make calls at the same time, and lock files.
+//!
+//! Deliberately absent: `fork` with open files. So each lock belongs to the process that has taken it.
+
+use super::Kernel;
+use crate::check::verdict::AnyError;
+use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
+use crate::workload::mount::call::{Call, Descriptor, Reply};
+use crate::workload::mount::door::mount;
+use dfs_client::FileName;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};
+use dfs_mount::{AttributeRequest, Attributes, Caller, Errno, FileSystem, InodeNumber, KernelCache, LockRequest};
+use std::cell::Cell;
+use std::fmt::{Debug, Display};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A process on a machine with a mount. The mount is killed when its last program is dropped.
+pub struct Program<'w> {
+    machine: CheckedUser<'w>,
+    kernel: Kernel,
+    /// The highest process id on this mount.
+    last_process: Rc<Cell<u32>>,
+}
+
+/// A call of flock(2) or fcntl_locking(2).
+#[derive(Clone, Debug)]
+pub struct LockCall {
+    kind: LockKind,
+    /// Absent to unlock.
+    mode: Option<LockMode>,
+    range: Range<u64>,
+    waits: bool,
+    /// The time after which a signal interrupts the call.
+    alarm: Option<Duration>,
+}
+
+impl LockCall {
+    /// An exclusive `flock` that does not wait.
+    pub const FLOCK: LockCall = LockCall { kind: LockKind::Flock, ..LockCall::record(Lock::WHOLE_FILE) };
+
+    /// Returns an exclusive record lock that does not wait.
+    pub const fn record(range: Range<u64>) -> LockCall {
+        LockCall { kind: LockKind::Record, mode: Some(LockMode::Exclusive), range, waits: false, alarm: None }
+    }
+
+    /// Returns the call that waits for this lock. It fails with `EINTR` after `alarm`.
+    pub fn waiting(&self, alarm: Duration) -> LockCall {
+        LockCall { waits: true, alarm: Some(alarm), ..self.clone() }
+    }
+
+    /// Returns the call that takes a shared lock instead.
+    pub fn shared(&self) -> LockCall {
+        LockCall { mode: Some(LockMode::Shared), ..self.clone() }
+    }
+
+    /// Returns the call that releases this lock.
+    pub fn unlock(&self) -> LockCall {
+        LockCall { mode: None, ..self.clone() }
+    }
+}
+
+impl<'w> Program<'w> {
+    /// Creates the directory `root`, and mounts it on the machines of the first two users. Returns a program for each mount.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub async fn mount_twice(users: &[CheckedUser<'w>], root: &str) -> Result<[Program<'w>; 2], AnyError> {
+        let root = FileName::new(root)?;
+        users[1].user.client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
+        let start = async |machine: CheckedUser<'w>| -> Result<Program<'w>, AnyError> {
+            Ok(Program { machine, kernel: mount(machine.user, &root).await?, last_process: Rc::default() }.spawn())
+        };
+        Ok([start(users[0]).await?, start(users[1]).await?])
+    }
+
+    /// Starts another process on the same mount. It has no open files.
+    pub fn spawn(&self) -> Program<'w> {
+        self.last_process.update(|last| last + 1);
+        let (process, caches) = (self.last_process.get(), Arc::clone(&self.kernel.caches));
+        let files = self.kernel.files.called_by(Caller { process, ..Caller::default() });
+        let kernel = Kernel { caches, process, ..Kernel::new(files) };
+        Program { machine: self.machine, kernel, last_process: Rc::clone(&self.last_process) }
+    }
+
+    /// Sets the user who owns the files that this process creates.
+    pub fn set_user(&mut self, user: u32) {
+        self.kernel.creator = FileOwner { user, group: user };
+    }
+
+    pub fn files(&self) -> &FileSystem {
+        self.kernel.files()
+    }
+
+    pub fn machine(&self) -> CheckedUser<'w> {
+        self.machine
+    }
+
+    /// Returns the inode number of an open file.
+    pub fn inode(&self, descriptor: Descriptor) -> Result<u64, Errno> {
+        self.kernel.file(&descriptor).map(|file| file.inode.0)
+    }
+
+    /// Makes a call. It fails with `ETIMEDOUT` if it does not end.
+    pub async fn call(&mut self, call: Call) -> Result<Reply, Errno> {
+        let (machine, process) = (self.machine, self.kernel.process);
+        let execute = async {
+            let result = match &call {
+                Call::Read(descriptor, _) | Call::Write(descriptor, ..) => self.use_pages(*descriptor, &call).await,
+                _ => self.kernel.execute(&call).await,
+            };
+            // This ends an `flock`, so it cannot wait for the next call.
+            for handle in std::mem::take(&mut self.kernel.closed) {
+                self.kernel.files.release(handle).await?;
+            }
+            result
+        };
+        run(machine, process, &call, execute).await
+    }
+
+    /// Takes or releases a lock.
+    pub async fn lock(&self, descriptor: Descriptor, call: &LockCall) -> Result<Reply, Errno> {
+        let (handle, process) = (self.kernel.file(&descriptor)?.opened.handle, self.kernel.process);
+        let LockCall { kind, mode, range, waits, alarm } = call.clone();
+        let owner = if kind == LockKind::Flock { handle.0 } else { process.into() };
+        let execute = async {
+            let locked = self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
+            let locked = timeout(alarm.unwrap_or(Duration::MAX), locked).await;
+            locked.unwrap_or(Err(Errno::INTR)).map(|()| Reply::Done)
+        };
+        run(self.machine, process, format!("Lock({descriptor}, {call:?})"), execute).await
+    }
+
+    /// Changes the attributes of an open file: fchmod(2), fchown(2) or futimens(3).
+    pub async fn set_attributes(&self, descriptor: Descriptor, request: AttributeRequest) -> Result<(), Errno> {
+        let execute = self.kernel.set_attributes(self.kernel.file(&descriptor)?, request);
+        run(self.machine, self.kernel.process, format!("SetAttributes({descriptor}, {request:?})"), execute).await
+    }
+
+    /// Returns the attributes of a file in the mounted directory: stat(2).
+    pub async fn stat(&self, name: &str) -> Result<Attributes, Errno> {
+        let execute = async {
+            let asked = self.kernel.caches().version;
+            let entry = self.kernel.files.look_up(InodeNumber::ROOT, name.as_ref()).await?;
+            self.kernel.caches().enter_found(InodeNumber::ROOT, name, &entry, asked);
+            Ok(entry.attributes)
+        };
+        run(self.machine, self.kernel.process, format!("Stat({name:?})"), execute).await
+    }
+
+    /// Drops the cached pages of an open file: posix_fadvise(2).
+    pub fn drop_pages(&self, descriptor: Descriptor) {
+        if let Ok(file) = self.kernel.file(&descriptor) {
+            self.kernel.caches.drop_content(file.inode);
+        }
+    }
+
+    /// Closes all files, whatever errors they report.
+    pub async fn close_all(&mut self) {
+        while let Some(&descriptor) = self.kernel.open.keys().next() {
+            let _ = self.call(Call::Close(descriptor)).await;
+        }
+    }
+
+    /// Reads or writes. Linux locks the pages meanwhile, so others wait before they use or drop them. It drops the pages of a
+    /// failed write.
+    async fn use_pages(&mut self, descriptor: Descriptor, call: &Call) -> Result<Reply, Errno> {
+        let inode = self.kernel.file(&descriptor)?.inode;
+        let page_lock = Arc::clone(&self.kernel.caches().inode(inode).page_lock);
+        let _pages = page_lock.lock().await;
+        let drops = self.kernel.caches().inode(inode).drops;
+        let result = self.kernel.execute(call).await;
+        if result.is_err() || self.kernel.caches().inode(inode).drops != drops {
+            self.drop_pages(descriptor);
+        }
+        result
+    }
+}
+
+/// Executes a call while its machine runs, and records the result.
+async fn run<T: Debug>(
+    machine: CheckedUser<'_>,
+    process: u32,
+    call: impl Display,
+    execute: impl Future<Output = Result<T, Errno>>,
+) -> Result<T, Errno> {
+    // A call can consist of several operations of the client.
+    let result = timeout(4 * OPERATION_TIMEOUT, machine.user.process().run(Box::pin(execute))).await;
+    let result = result.unwrap_or(Err(Errno::TIMEDOUT));
+    machine
+        .shared
+        .trace
+        .record("program", format_args!("user {} process {process}: {call}: {result:?}", machine.number));
+    result
+}

@@ -1,0 +1,143 @@
+//! Tenants: users who are no administrators. They work in a few directories, whose grants, quotas and places an administrator
+//! keeps changing.
+//!
+//! There are two *areas*, each with two *rooms*. Rooms have quotas and files. Their names are *slots*: the administrator swaps
+//! rooms, also between areas, so that a name gets other grants and a directory gets another parent.
+//!
+//! The owner has all rights on both areas. The guest and the intruder try everything, whatever rights they have at the moment,
+//! with raw requests. They know all names and ids, and get the secrets of the owner. The guest is locked out at some time.
+//! [`model`] judges every reply.
+
+mod administration;
+mod crowd;
+mod file;
+mod lock_out;
+mod model;
+mod probe;
+mod secret;
+mod tenant;
+mod theft;
+
+pub use crowd::Crowd;
+pub use lock_out::LockOut;
+
+use crate::check::verdict::{AnyError, Verdict};
+use crate::cluster::User;
+use crate::workload::checked_user::{CheckedUser, SharedRecords};
+use crate::workload::work_gate::WorkGate;
+use crate::world::random::Random;
+use dfs_core::id::InodeId;
+use dfs_core::wire::metadata::QuotaAmount;
+use file::StoredFile;
+use futures_util::future::try_join_all;
+use lock_out::Leftovers;
+use model::{AREAS, Directory, ROOMS, RightsModel};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::time::Duration;
+use tenant::Tenant;
+
+pub const NAMES_STAY_SECRET: &str = "names-stay-secret";
+pub const BYTES_STAY_SECRET: &str = "bytes-stay-secret";
+pub const CHANGES_NEED_RIGHTS: &str = "changes-need-rights";
+pub const STOLEN_IDS_ARE_USELESS: &str = "stolen-ids-are-useless";
+pub const GRANTS_WORK: &str = "grants-work";
+pub const REVOKED_USERS_STAY_OUT: &str = "revoked-users-stay-out";
+pub const QUOTAS_HOLD: &str = "quotas-hold";
+pub const USAGE_MATCHES_LISTINGS: &str = "usage-matches-listings";
+
+const OWNER: &str = "alice";
+const GUEST: &str = "bob";
+const INTRUDER: &str = "mallory";
+
+/// The names in the certificates of the tenants.
+pub const TENANTS: [&str; 3] = [OWNER, GUEST, INTRUDER];
+
+/// How fast the tenants and their administrator work.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// Maximum pause of each between two steps.
+    pub pause: Duration,
+    /// Probability of a crowd of uploads in a step of the administrator, and that of a lock-out, in parts per million.
+    pub rare_ppm: u32,
+}
+
+/// The tenants of a run, their directories and their files.
+pub struct Tenants<'w> {
+    admin: &'w User,
+    /// The machines of the [`TENANTS`].
+    users: Vec<&'w User>,
+    shared: &'w SharedRecords,
+    areas: [InodeId; AREAS],
+    rooms: [InodeId; ROOMS],
+    model: RefCell<RightsModel>,
+    /// The files whose creation was acknowledged.
+    files: RefCell<Vec<StoredFile>>,
+    /// What each room may use at most: its quota, or what it used when that was set.
+    ceilings: RefCell<[QuotaAmount; ROOMS]>,
+    /// What the guest has prepared before it was locked out.
+    leftovers: OnceCell<Leftovers>,
+    crowds: Cell<u64>,
+}
+
+impl<'w> Tenants<'w> {
+    /// Adds the users, and creates their directories with some grants and files. The last of `users` are the [`TENANTS`].
+    pub async fn start(admin: CheckedUser<'w>, users: &[&'w User], random: &mut Random) -> Result<Self, AnyError> {
+        let mut tenants = Tenants {
+            admin: admin.user,
+            users: users[users.len() - TENANTS.len()..].to_vec(),
+            shared: admin.shared,
+            areas: [InodeId::ROOT; AREAS],
+            rooms: [InodeId::ROOT; ROOMS],
+            model: RefCell::default(),
+            files: RefCell::default(),
+            ceilings: RefCell::default(),
+            leftovers: OnceCell::new(),
+            crowds: Cell::new(0),
+        };
+        tenants.set_up(random).await?;
+        for _ in 0..ROOMS {
+            tenants.tenant(OWNER).upload(random).await?;
+        }
+        Ok(tenants)
+    }
+
+    /// Lets the tenants and the administrator work until `gate` ends that. No request is running while it is closed, so a recovery
+    /// of the metadata loses none of their changes.
+    pub async fn run(&self, mut random: Random, gate: &WorkGate, pace: Pace) -> Verdict {
+        let actors = TENANTS.map(Some).into_iter().chain([None]).map(|name| {
+            let mut random = random.fork();
+            gate.work(async move {
+                loop {
+                    gate.rest(Duration::from_millis(random.within(0..=pace.pause.as_millis() as u64))).await;
+                    match name {
+                        _ if gate.is_over.get() => return Verdict::Ok(()),
+                        Some(name) => self.tenant(name).step(&mut random).await?,
+                        None => self.administer(&mut random, pace.rare_ppm).await?,
+                    }
+                }
+            })
+        });
+        try_join_all(actors).await.map(drop)
+    }
+
+    /// Checks the quotas, the sums and the lock-out. No fault may be active.
+    pub async fn finish(self) -> Verdict {
+        for room in 0..ROOMS {
+            self.check_ceiling(room).await?;
+        }
+        self.check_usage().await?;
+        self.check_lock_out().await
+    }
+
+    fn tenant(&self, name: &'static str) -> Tenant<'_> {
+        let place = TENANTS.iter().position(|tenant| *tenant == name).expect("this is the name of a tenant");
+        Tenant { name, user: self.users[place], all: self }
+    }
+
+    fn id_of(&self, directory: Directory) -> InodeId {
+        match directory {
+            Directory::Area(area) => self.areas[area],
+            Directory::Room(room) => self.rooms[room],
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Sends the requests of a tenant, and judges each reply and each refusal.
+
+use super::model::{Need, Subject};
+use super::secret::SecretName;
+use super::{
+    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, OWNER, REVOKED_USERS_STAY_OUT,
+    STOLEN_IDS_ARE_USELESS, Tenants,
+};
+use crate::check::verdict::{Failure, Verdict};
+use crate::cluster::{Rejection, User};
+use crate::world::random::Random;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Once, Right, SNAPSHOTS_DIRECTORY};
+use dfs_core::wire::request::NAMESPACE;
+use dfs_core::wire::{Request, encode};
+use dfs_transport::exchange::CallError;
+use std::fmt::{Debug, Display};
+use tokio::time::Instant;
+
+/// The answer to a request, unless the oracle has found it wrong.
+pub type Judged<T> = Result<Result<T, Rejection>, Failure>;
+
+#[derive(Clone, Copy)]
+pub struct Tenant<'t> {
+    pub name: &'static str,
+    pub user: &'t User,
+    pub all: &'t Tenants<'t>,
+}
+
+impl Tenant<'_> {
+    /// Does one random thing.
+    pub async fn step(self, random: &mut Random) -> Verdict {
+        if self.all.model.borrow().is_locked_out(self.name, Instant::now()) {
+            return self.knock(random).await;
+        }
+        match random.within(0..=if self.name == OWNER { 29 } else { 99 }) {
+            0..=7 => self.upload(random).await,
+            8..=10 => self.copy(random).await,
+            11..=16 => self.move_file(random).await,
+            17..=23 => self.delete(random).await,
+            24..=26 => self.restore(random).await,
+            27..=29 => self.download(random).await,
+            30..=34 => self.copy(random).await,
+            35..=44 => self.look_by_name(random).await,
+            45..=56 => self.look_by_id(random).await,
+            57..=63 => self.guess_id(random).await,
+            64..=75 => self.survey(random).await,
+            76..=87 => self.meddle(random).await,
+            _ => self.steal(random).await,
+        }
+    }
+
+    /// Sends a request that needs exactly these rights. Without any, only the names in the answer are judged.
+    pub async fn ask<R: Request<Reply: Debug> + Debug>(self, request: &R, needs: &[Need]) -> Judged<R::Reply> {
+        let began = Instant::now();
+        let answer = self.user.ask(request).await;
+        let outcome = match &answer {
+            Ok(_) => "done",
+            Err(Rejection { error: CallError::Refused(_), .. }) => "refused",
+            Err(_) => "unknown",
+        };
+        let (shared, what) = (self.all.shared, NAMESPACE.name(R::METHOD));
+        let cause = answer.as_ref().err().map(|rejection| format!(": {}", rejection.error)).unwrap_or_default();
+        shared.tally.operation("tenant", outcome);
+        shared.trace.record("tenant", format_args!("{} {what} {needs:?} {outcome}{cause}", self.name));
+        self.judge(request, began, needs, &answer).map_err(|failure| Failure {
+            detail: format!("{}: {request:?} gave {answer:?}", failure.detail),
+            ..failure
+        })?;
+        Ok(answer)
+    }
+
+    /// Like [`Tenant::ask`], for a request that takes effect once.
+    pub async fn change<R: Debug, T: Debug>(self, request: R, needs: &[Need]) -> Judged<T>
+    where
+        Once<R>: Request<Reply = T>,
+    {
+        match self.user.new_key().await {
+            Ok(key) => self.ask(&key.of(request), needs).await,
+            Err(error) => Ok(Err(Rejection { error, has_no_effect: true })),
+        }
+    }
+
+    /// Sends a request with something that belongs to another user. No right makes it succeed.
+    pub async fn misuse<R: Request<Reply: Debug> + Debug>(self, request: &R) -> Result<(), Failure> {
+        let answer = self.ask(request, &[]).await?;
+        self.expect(STOLEN_IDS_ARE_USELESS, answer.is_err(), format_args!("has got {answer:?} for {request:?}"))
+    }
+
+    /// Fails unless the tenant may have met all needs at one moment since `began`.
+    pub fn require(self, began: Instant, needs: &[Need]) -> Result<(), Failure> {
+        let promise = |need: Need| match need.1 {
+            None | Some(Right::List) => NAMES_STAY_SECRET,
+            Some(Right::Read) => BYTES_STAY_SECRET,
+            Some(Right::Write | Right::Manage) => CHANGES_NEED_RIGHTS,
+        };
+        let model = self.all.model.borrow();
+        self.expect(REVOKED_USERS_STAY_OUT, !model.is_locked_out(self.name, began), "is locked out, and was served")?;
+        let unmet = model.unmet(self.name, began, needs);
+        needs.iter().try_for_each(|need| {
+            let policy = model.policy.current();
+            self.expect(promise(*need), unmet != Some(*need), format_args!("lacks {need:?} under {policy:?}"))
+        })
+    }
+
+    /// Counts a check of a promise, and fails unless it holds.
+    pub fn expect(self, promise: &'static str, holds: bool, otherwise: impl Display) -> Result<(), Failure> {
+        self.all.shared.tally.checked(promise, 1);
+        if holds { Ok(()) } else { Err(Failure::correctness(promise, format!("{} {otherwise}", self.name))) }
+    }
+
+    fn judge<R: Request>(
+        self,
+        request: &R,
+        began: Instant,
+        needs: &[Need],
+        answer: &Result<R::Reply, Rejection>,
+    ) -> Result<(), Failure> {
+        let model = self.all.model.borrow();
+        let shown = match answer {
+            Ok(reply) => {
+                self.require(began, needs)?;
+                SecretName::all_in(reply)
+            }
+            Err(Rejection { error: CallError::Refused(refusal), .. }) => {
+                let is_by_name = !needs.is_empty() && needs.iter().all(|need| matches!(need.0, Subject::Slot(_)));
+                match refusal {
+                    // These show what a directory contains.
+                    Refusal::NameExists | Refusal::QuotaExceeded(_) => self.require(began, needs)?,
+                    Refusal::NotFound if is_by_name => self.require(began, needs)?,
+                    // No room is ever removed.
+                    Refusal::AccessDenied { .. } | Refusal::DirectoryGone if !needs.is_empty() => {
+                        let is_allowed = model.are_surely_met(self.name, began, needs);
+                        self.expect(GRANTS_WORK, !is_allowed, format_args!("has {needs:?}, and was refused"))?;
+                    }
+                    _ => {}
+                }
+                SecretName::all_in(refusal)
+            }
+            Err(_) => return Ok(()),
+        };
+        let shows_snapshots = answer.as_ref().is_ok_and(|reply| {
+            encode(reply).windows(SNAPSHOTS_DIRECTORY.len()).any(|part| part == SNAPSHOTS_DIRECTORY.as_bytes())
+        });
+        let snapshots = if shows_snapshots { self.all.shared.snapshot_times.lock().clone() } else { Vec::new() };
+        let leaked = model.leaked(self.name, (began, &snapshots), &shown, &SecretName::all_in(request));
+        let policy = model.policy.current();
+        self.expect(NAMES_STAY_SECRET, leaked.is_none(), format_args!("has learnt {leaked:?} under {policy:?}"))
+    }
+}

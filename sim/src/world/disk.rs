@@ -1,0 +1,210 @@
+//! The simulated disk: a data directory that keeps synced data when its machine crashes.
+//!
+//! The disk stores two versions of each file, as written and as last synced, divided into pages. File names also have a
+//! written and a synced version. A power cut keeps, loses or tears each unsynced page, and keeps only the first few
+//! unsynced name changes of each directory. If only the process ends, nothing is lost. In both cases, all operations on
+//! handles that were opened before fail.
+//!
+//! Tests can also make operations fail or return too little data (`fault`), flip stored bits (`rot`), and make pages
+//! unreadable (`defect`).
+
+mod copy;
+mod defect;
+mod durable;
+mod fault;
+mod file;
+mod file_content;
+mod names;
+mod page;
+mod page_map;
+mod rot;
+
+pub use durable::{DurableDisk, DurableFile, JournalPosition};
+
+use crate::world::random::{Random, Seed};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use fault::FaultInjector;
+use file::SimFile;
+use names::Names;
+use page::PAGE_BYTES;
+use parking_lot::{Mutex, MutexGuard};
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+/// Capacity of a new disk, in bytes: 64 GiB.
+pub const CAPACITY_BYTES_DEFAULT: u64 = 64 * 1024 * 1024 * 1024;
+
+/// How a machine stops unexpectedly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crash {
+    /// The process is killed, as by SIGKILL. The operating system keeps all data that was written.
+    Process,
+    /// The power is cut. Each unsynced page is lost, torn or kept.
+    Power,
+}
+
+/// A simulated disk. All clones refer to the same disk.
+#[derive(Clone)]
+pub struct SimDisk(Arc<Mutex<DiskState>>);
+
+struct DiskState {
+    /// Increases with each crash. Operations on handles from before the last crash fail.
+    incarnation: u64,
+    locked: bool,
+    capacity_bytes: u64,
+    /// True if the file system cannot free parts of a file.
+    keeps_holes: bool,
+    faults: FaultInjector,
+    names: Names,
+}
+
+impl SimDisk {
+    /// Creates an empty disk. `seed` determines its random faults.
+    pub fn new(seed: Seed) -> SimDisk {
+        SimDisk::with_names(CAPACITY_BYTES_DEFAULT, seed, Names::default())
+    }
+
+    fn with_names(capacity_bytes: u64, seed: Seed, names: Names) -> SimDisk {
+        let faults = FaultInjector::new(seed);
+        let keeps_holes = false;
+        let state = DiskState { incarnation: 0, locked: false, capacity_bytes, keeps_holes, faults, names };
+        SimDisk(Arc::new(Mutex::new(state)))
+    }
+
+    /// Returns the data directory. All operations on it fail after the next crash.
+    pub fn mount(&self) -> Arc<dyn Disk> {
+        Arc::new(Mount { incarnation: self.state().incarnation, disk: self.clone() })
+    }
+
+    /// Makes all open handles fail. A power cut also loses unsynced data.
+    pub fn crash(&self, crash: Crash, random: &mut Random) {
+        let mut state = self.state();
+        state.incarnation += 1;
+        state.locked = false;
+        if crash == Crash::Power {
+            state.names.lose_power(random);
+            state.names.files().for_each(|(_, content)| content.lock().lose_power(random));
+        }
+    }
+
+    /// Changes the capacity. The disk is full if it already holds more than that.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.state().capacity_bytes = bytes;
+    }
+
+    /// From now on, parts of files cannot be freed, as on some network file systems.
+    pub fn keep_holes(&self) {
+        self.state().keeps_holes = true;
+    }
+
+    /// Returns true if parts of files cannot be freed.
+    #[must_use]
+    pub fn keeps_holes(&self) -> bool {
+        self.state().keeps_holes
+    }
+
+    /// Changes the capacity so that this many bytes are free.
+    pub fn leave_free(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity_bytes = state.capacity_bytes - state.available_bytes() + bytes;
+    }
+
+    fn state(&self) -> MutexGuard<'_, DiskState> {
+        self.0.lock()
+    }
+
+    /// Locks the disk for a handle that was opened during `incarnation`. Fails if the disk has crashed since then.
+    fn alive(&self, incarnation: u64) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.state();
+        if state.incarnation == incarnation { Ok(state) } else { Err(stopped()) }
+    }
+}
+
+/// Returns the error of a handle from before a crash.
+fn stopped() -> io::Error {
+    io::Error::other("the machine of this disk has stopped")
+}
+
+impl DiskState {
+    fn available_bytes(&self) -> u64 {
+        let used: u64 = self.names.files().map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES).sum();
+        self.capacity_bytes.saturating_sub(used)
+    }
+}
+
+/// Access to the data directory until the next crash.
+#[derive(Clone)]
+struct Mount {
+    disk: SimDisk,
+    incarnation: u64,
+}
+
+impl Mount {
+    fn alive(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        self.disk.alive(self.incarnation)
+    }
+}
+
+impl Disk for Mount {
+    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        let mut state = self.alive()?;
+        let content = match state.names.file(path) {
+            Err(error) if create && error.kind() == io::ErrorKind::NotFound => state.names.create_file(path)?,
+            other => other?,
+        };
+        Ok(Arc::new(SimFile { disk: self.disk.clone(), incarnation: self.incarnation, content }))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.alive()?.names.rename(from, to)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        self.alive()?.names.remove(path)
+    }
+
+    fn create_directory(&self, path: &str) -> io::Result<()> {
+        self.alive()?.names.create_directory(path)
+    }
+
+    fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.alive()?.names.list(path)
+    }
+
+    fn sync_directory(&self, path: &str) -> io::Result<()> {
+        self.alive()?.names.sync(path)
+    }
+
+    fn space(&self) -> io::Result<DiskSpace> {
+        let state = self.alive()?;
+        Ok(DiskSpace { capacity_bytes: state.capacity_bytes, available_bytes: state.available_bytes() })
+    }
+
+    fn lock(&self) -> io::Result<DiskLock> {
+        if std::mem::replace(&mut self.alive()?.locked, true) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(DiskLock::new(DirectoryLock(self.clone())))
+    }
+}
+
+/// Unlocks the data directory when dropped, unless the disk has crashed since it was locked.
+struct DirectoryLock(Mount);
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        if let Ok(mut state) = self.0.alive() {
+            state.locked = false;
+        }
+    }
+}
+
+impl fmt::Debug for SimDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SimDisk")
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,224 @@
+//! Injected faults of disk operations: reads and fsyncs that fail, slow, hanging and interrupted fsyncs, and reads that
+//! return too few bytes.
+//!
+//! After a failed fsync, the unsynced pages count as synced, as on Linux. Reads still return their data, but a page
+//! only becomes durable if it is written again.
+
+use super::SimDisk;
+use crate::world::random::{Random, Seed};
+use std::io;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How often a hanging fsync checks whether it may return.
+const HANG_POLL: Duration = Duration::from_millis(100);
+
+/// Decides which disk operations fail.
+pub(super) struct FaultInjector {
+    random: Random,
+    /// How long each fsync takes.
+    sync_time: Duration,
+    /// The total time of the fsyncs that nobody has waited for yet.
+    syncing: Duration,
+    /// True if no fsync returns.
+    hangs: bool,
+    /// True if an fsync hangs that nobody waits for yet.
+    has_hung: bool,
+    /// Reports that the disk has stopped in an fsync. The disk stops only while the receiver exists.
+    stopped: Option<oneshot::Sender<()>>,
+    failing_syncs: u32,
+    failing_reads_ppm: u32,
+    short_reads_ppm: u32,
+}
+
+impl FaultInjector {
+    pub fn new(seed: Seed) -> FaultInjector {
+        FaultInjector {
+            random: seed.random(),
+            sync_time: Duration::ZERO,
+            syncing: Duration::ZERO,
+            hangs: false,
+            has_hung: false,
+            stopped: None,
+            failing_syncs: 0,
+            failing_reads_ppm: 0,
+            short_reads_ppm: 0,
+        }
+    }
+
+    /// Decides how many of the `available` bytes a read returns: at least one if `available` is not zero. Returns an
+    /// error if the read must fail.
+    pub fn read(&mut self, available: u64) -> io::Result<u64> {
+        if self.random.chance(self.failing_reads_ppm) {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
+        if available > 1 && self.random.chance(self.short_reads_ppm) {
+            return Ok(self.random.within(1..=available - 1));
+        }
+        Ok(available)
+    }
+
+    /// Decides whether the disk stops in the next fsync.
+    pub fn stops(&mut self) -> bool {
+        self.stopped.take().is_some_and(|stopped| stopped.send(()).is_ok())
+    }
+
+    /// Decides whether the next fsync succeeds. Returns an error if it must fail.
+    pub fn sync(&mut self) -> io::Result<()> {
+        self.syncing += self.sync_time;
+        self.has_hung |= self.hangs;
+        if self.failing_syncs == 0 {
+            return Ok(());
+        }
+        self.failing_syncs -= 1;
+        Err(io::Error::from_raw_os_error(libc::EIO))
+    }
+}
+
+impl SimDisk {
+    /// Makes each fsync of a file take this long from now on, in addition to the time of the job that it is part of.
+    pub fn set_sync_time(&self, time: Duration) {
+        self.state().faults.sync_time = time;
+    }
+
+    /// Returns how long the fsyncs since the last call take. The caller must wait for this long.
+    pub fn take_syncing(&self) -> Duration {
+        std::mem::take(&mut self.state().faults.syncing)
+    }
+
+    /// Makes all fsyncs of files hang from now on, or lets them return. Their data becomes durable, but the job that
+    /// called them does not end.
+    pub fn hang_syncs(&self, hangs: bool) {
+        self.state().faults.hangs = hangs;
+    }
+
+    /// Returns when the fsyncs since the last call have stopped hanging.
+    pub async fn until_syncs_return(&self) {
+        let has_hung = std::mem::take(&mut self.state().faults.has_hung);
+        while has_hung && self.state().faults.hangs {
+            tokio::time::sleep(HANG_POLL).await;
+        }
+    }
+
+    /// Waits for the next fsync of a file, and stops the disk in it: the data stays unsynced, and all open handles fail. The
+    /// caller must crash the machine next.
+    ///
+    /// A blocking job runs in one step, so no other crash falls between a write and an fsync of the same job.
+    pub async fn stop_in_next_sync(&self) {
+        let (stopped, has_stopped) = oneshot::channel();
+        self.state().faults.stopped = Some(stopped);
+        let _ = has_stopped.await;
+    }
+
+    /// Makes the next `count` fsyncs of files fail.
+    pub fn fail_syncs(&self, count: u32) {
+        self.state().faults.failing_syncs = count;
+    }
+
+    /// Makes a random share of all reads fail from now on. `ppm` is that share in parts per million.
+    pub fn fail_reads(&self, ppm: u32) {
+        self.state().faults.failing_reads_ppm = ppm;
+    }
+
+    /// Makes a random share of all reads return too few bytes from now on. `ppm` is that share in parts per million.
+    ///
+    /// This affects single reads of the operating system.
+    /// [`DiskFile::read_at`](dfs_engine::disk::DiskFile::read_at) repeats them until it has all bytes, with the
+    /// same code as in production.
+    pub fn set_short_reads(&self, ppm: u32) {
+        self.state().faults.short_reads_ppm = ppm;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Crash;
+    use super::super::tests::{content, disk, write};
+    use super::*;
+    use futures_util::FutureExt;
+    use std::pin::pin;
+
+    #[test]
+    fn short_reads_are_repeated_until_the_buffer_is_full() {
+        let (disk, mount) = disk();
+        let bytes: Vec<u8> = (0..20_000_u32).map(|number| (number / 7) as u8).collect();
+        write(&mount.open("file", true).unwrap(), 0, &bytes);
+        disk.set_short_reads(1_000_000);
+        assert!(disk.state().faults.read(100).unwrap() < 100);
+        assert_eq!(content(&mount, "file").unwrap(), bytes);
+        let mut beyond = vec![0; 100];
+        let file = mount.open("file", false).unwrap();
+        assert_eq!(file.read_at(19_950, &mut beyond).unwrap(), 50);
+        assert_eq!(beyond[..50], bytes[19_950..]);
+        disk.set_short_reads(0);
+        assert_eq!(disk.state().faults.read(100).unwrap(), 100);
+    }
+
+    #[test]
+    fn reads_fail_at_the_given_rate_and_the_same_ones_for_each_seed() {
+        let fail = |seed| {
+            let disk = SimDisk::new(Seed::new(seed));
+            let file = disk.mount().open("file", true).unwrap();
+            write(&file, 0, b"bytes");
+            disk.fail_reads(100_000);
+            let read = || file.read_at(0, &mut [0; 5]).map_err(|error| error.raw_os_error());
+            let outcomes: Vec<_> = (0..1000).map(|_| read()).collect();
+            let failed = outcomes.iter().filter(|outcome| **outcome == Err(Some(libc::EIO))).count() as u64;
+            assert!((60..140).contains(&failed) && outcomes.iter().all(|read| *read == Ok(5) || read.is_err()));
+            outcomes
+        };
+        assert_eq!(fail(1), fail(1));
+        assert_ne!(fail(1), fail(2));
+    }
+
+    #[test]
+    fn a_power_cut_loses_and_tears_unsynced_pages() {
+        let (mut lost, mut torn) = (0, 0);
+        for seed in 0..100 {
+            let (disk, mount) = disk();
+            let file = mount.open("file", true).unwrap();
+            write(&file, 0, &[1; 32 * 4096]);
+            file.sync_data().unwrap();
+            mount.sync_directory("").unwrap();
+            write(&file, 0, &[2; 32 * 4096]);
+            disk.crash(Crash::Power, &mut Seed::new(seed).random());
+            let after = content(&disk.mount(), "file").unwrap();
+            lost += after.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
+            torn += after.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
+        }
+        assert!(lost > 1000 && torn > 200 && lost + torn < 2200, "{lost} pages are lost and {torn} torn");
+    }
+
+    #[test]
+    fn a_disk_that_stops_in_an_fsync_leaves_the_data_unsynced() {
+        let (disk, mount) = disk();
+        let file = mount.open("file", true).unwrap();
+        mount.sync_directory("").unwrap();
+        assert!(disk.stop_in_next_sync().now_or_never().is_none());
+        write(&file, 0, b"old");
+        file.sync_data().expect("nobody waits for the stop any more");
+
+        let mut stop = pin!(disk.stop_in_next_sync());
+        assert!(stop.as_mut().now_or_never().is_none());
+        write(&file, 0, b"new");
+        assert!(file.sync_data().is_err() && file.length().is_err());
+        assert!(stop.now_or_never().is_some());
+        assert_eq!(content(&disk.mount(), "file").unwrap(), b"new");
+        assert_eq!(content(&disk.durable_copy().mount(), "file").unwrap(), b"old");
+    }
+
+    #[test]
+    fn a_fault_that_is_off_draws_nothing() {
+        let outcomes = |quiet_reads: usize| {
+            let (disk, mount) = disk();
+            let file = mount.open("file", true).unwrap();
+            write(&file, 0, &[1; 100]);
+            let read = |count: usize| (0..count).map(|_| file.read_at(0, &mut [0; 9]).is_ok()).collect::<Vec<_>>();
+            read(quiet_reads);
+            drop(disk.live_copy());
+            disk.fail_reads(500_000);
+            read(50)
+        };
+        assert_eq!(outcomes(0), outcomes(33));
+    }
+}

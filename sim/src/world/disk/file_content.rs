@@ -1,0 +1,285 @@
+//! The content of a file, as written and as synced.
+
+use super::page::{FilePage, PAGE_BYTES, ZEROES};
+use super::page_map::PageMap;
+use crate::world::random::Random;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The content of a file. Missing pages contain zeroes. `written` and `synced` share a page from a sync until the next
+/// write to that page.
+#[derive(Clone, Default)]
+pub(super) struct FileContent {
+    pub(super) written: PageMap,
+    pub(super) synced: PageMap,
+    /// Numbers of the pages that the next sync makes durable.
+    dirty: BTreeSet<u64>,
+    length: u64,
+    synced_length: u64,
+    length_is_dirty: bool,
+    /// Allocated ranges of pages: the first page of each range, and the page after its end. Ranges neither overlap nor
+    /// touch.
+    allocated: BTreeMap<u64, u64>,
+    /// Numbers of the pages whose durable content has changed, the oldest change first. Flipped bits do not count.
+    pub(super) journal: Vec<u64>,
+    /// Numbers of the pages that the disk cannot read until they are written again.
+    pub(super) unreadable: BTreeSet<u64>,
+}
+
+impl FileContent {
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Returns the length of the part of the file that exists both now and after a power cut.
+    pub fn settled_length(&self) -> u64 {
+        self.length.min(self.synced_length)
+    }
+
+    /// Reads into `buffer` and returns the number of bytes that were read. That is less than the buffer's size at the
+    /// end of the file.
+    pub fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
+        read_pages(&self.written, self.length, offset, buffer, |page| Cow::Borrowed(page.bytes()))
+    }
+
+    /// Like [`FileContent::read`], but reads the synced content, without flipped bits.
+    pub fn read_durable(&self, offset: u64, buffer: &mut [u8]) -> usize {
+        read_pages(&self.synced, self.synced_length, offset, buffer, FilePage::as_written)
+    }
+
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) {
+        let (mut at, mut rest) = (offset, bytes);
+        while !rest.is_empty() {
+            let (number, within) = (at / PAGE_BYTES, (at % PAGE_BYTES) as usize);
+            let count = rest.len().min(PAGE_BYTES as usize - within);
+            self.written.get_or_insert(number).write(within, &rest[..count]);
+            self.dirty.insert(number);
+            self.unreadable.remove(&number);
+            at += count as u64;
+            rest = &rest[count..];
+        }
+        self.grow(at);
+    }
+
+    /// Extends the file to at least `length` bytes. Never shortens it.
+    pub fn grow(&mut self, length: u64) {
+        self.length = self.length.max(length);
+        // After a failed fsync the file may already be long enough, but its synced length is not.
+        self.length_is_dirty |= length > self.synced_length;
+    }
+
+    /// Truncates or extends the file to `length` bytes.
+    pub fn set_length(&mut self, length: u64) {
+        if length < self.length {
+            let end = length.div_ceil(PAGE_BYTES);
+            let cut: Vec<u64> = self.written.range(end..u64::MAX).map(|(number, _)| number).collect();
+            for number in cut {
+                self.written.remove(number);
+                self.dirty.insert(number);
+            }
+            self.clear_tail(length);
+            self.unreadable.split_off(&end);
+            self.free_from(end);
+        }
+        self.length_is_dirty |= length != self.length || length != self.synced_length;
+        self.length = length;
+    }
+
+    /// Fills the rest of the last page with zeroes, so that the file contains zeroes there when it grows again.
+    fn clear_tail(&mut self, length: u64) {
+        let (number, within) = (length / PAGE_BYTES, (length % PAGE_BYTES) as usize);
+        if within > 0
+            && let Some(page) = self.written.get_mut(number)
+        {
+            page.clear_from(within);
+            self.dirty.insert(number);
+        }
+    }
+
+    /// Makes all unsynced pages and an unsynced length durable.
+    pub fn sync(&mut self) {
+        for number in std::mem::take(&mut self.dirty) {
+            self.journal.push(number);
+            self.sync_page(number);
+        }
+        if std::mem::take(&mut self.length_is_dirty) {
+            self.synced_length = self.length;
+        }
+    }
+
+    fn sync_page(&mut self, number: u64) {
+        match self.written.get(number) {
+            Some(page) => self.synced.insert(number, page.clone()),
+            None => self.synced.remove(number),
+        }
+    }
+
+    /// Applies the effect of a failed fsync: unsynced pages count as synced, but are not durable.
+    pub fn forget_dirty(&mut self) {
+        self.dirty.clear();
+        self.length_is_dirty = false;
+    }
+
+    /// Returns the offset at which the last page with durable content ends.
+    pub fn durable_end(&self) -> u64 {
+        let end = self.synced.last().map_or(0, |number| (number + 1) * PAGE_BYTES);
+        end.min(self.synced_length)
+    }
+
+    /// Applies a power cut: keeps, loses or tears each unsynced page, and keeps or loses an unsynced length.
+    pub fn lose_power(&mut self, random: &mut Random) {
+        // In half of the cases, all unsynced pages share one fate. Independent choices would hardly ever give that
+        // result.
+        let mood = random.within(0..=3);
+        let keep = |random: &mut Random| match mood {
+            0 => false,
+            1 => true,
+            _ => random.chance(500_000),
+        };
+        for number in std::mem::take(&mut self.dirty) {
+            self.journal.push(number);
+            if mood > 1 && random.chance(250_000) {
+                let torn = page_or_zeroes(&self.synced, number).torn(page_or_zeroes(&self.written, number), random);
+                self.synced.insert(number, Arc::new(torn));
+            } else if keep(random) {
+                self.sync_page(number);
+            }
+        }
+        if self.length_is_dirty && keep(random) {
+            self.synced_length = self.length;
+        }
+        *self = FileContent { journal: std::mem::take(&mut self.journal), ..self.durable() };
+        // If a truncation is lost, the file needs the truncated space again.
+        let pages: Vec<u64> = self.synced.iter().map(|(number, _)| number).collect();
+        pages.into_iter().for_each(|number| self.allocate(number * PAGE_BYTES, PAGE_BYTES));
+    }
+
+    /// Returns a copy of the file with only its synced content.
+    pub fn durable(&self) -> FileContent {
+        let (written, synced, allocated) = (self.synced.clone(), self.synced.clone(), self.allocated.clone());
+        let unreadable = self.unreadable.clone();
+        let mut durable =
+            FileContent { written, synced, allocated, unreadable, length: u64::MAX, ..FileContent::default() };
+        durable.set_length(self.synced_length);
+        durable.sync();
+        durable
+    }
+
+    /// Returns a copy of the written content. In the copy, all of it is synced.
+    pub fn live(&self) -> FileContent {
+        FileContent {
+            written: self.written.clone(),
+            synced: self.written.clone(),
+            length: self.length,
+            synced_length: self.length,
+            allocated: self.allocated.clone(),
+            unreadable: self.unreadable.clone(),
+            ..FileContent::default()
+        }
+    }
+
+    pub fn allocated_pages(&self) -> u64 {
+        self.allocated.iter().map(|(first, end)| end - first).sum()
+    }
+
+    /// Returns how many pages of a range of bytes are not allocated yet.
+    pub fn missing_pages(&self, offset: u64, length: u64) -> u64 {
+        let (first, end) = page_range(offset, length);
+        let overlapping = self.allocated.range(..end).rev().take_while(|(_, other_end)| **other_end > first);
+        let taken: u64 = overlapping.map(|(start, other_end)| (*other_end).min(end) - (*start).max(first)).sum();
+        (end - first).saturating_sub(taken)
+    }
+
+    /// Allocates all pages of a range of bytes.
+    pub fn allocate(&mut self, offset: u64, length: u64) {
+        let (mut first, mut end) = page_range(offset, length);
+        if first == end {
+            return;
+        }
+        let touching = self.allocated.range(..=end).rev().take_while(|(_, other_end)| **other_end >= first);
+        let touching: Vec<(u64, u64)> = touching.map(|(start, other_end)| (*start, *other_end)).collect();
+        for (start, other_end) in touching {
+            self.allocated.remove(&start);
+            first = first.min(start);
+            end = end.max(other_end);
+        }
+        self.allocated.insert(first, end);
+    }
+
+    /// Fills a range of bytes with zeroes and frees its space. The range must consist of whole pages.
+    pub fn deallocate(&mut self, offset: u64, length: u64) {
+        let (first, end) = page_range(offset, length);
+        // After a failed fsync, pages that were freed before are still on the disk.
+        let pages: Vec<u64> =
+            self.written.range(first..end).chain(self.synced.range(first..end)).map(|(number, _)| number).collect();
+        for number in pages {
+            self.written.remove(number);
+            self.dirty.insert(number);
+        }
+        self.unreadable.retain(|number| !(first..end).contains(number));
+        let rest: Vec<(u64, u64)> = self.allocated.range(end..).map(|(first, end)| (*first, *end)).collect();
+        let last = self.allocated.range(..end).next_back().map(|(_, last)| *last).filter(|last| *last > end);
+        self.free_from(first);
+        self.allocated.extend(rest);
+        self.allocated.extend(last.map(|last| (end, last)));
+    }
+
+    /// Frees the space of page `first` and of all later pages.
+    fn free_from(&mut self, first: u64) {
+        self.allocated.split_off(&first);
+        if let Some(mut last) = self.allocated.last_entry() {
+            let end = (*last.get()).min(first);
+            last.insert(end);
+        }
+    }
+}
+
+/// Copies bytes from a file of `length` bytes into `buffer` and returns their number. `view` returns a page either with
+/// or without its flipped bits.
+fn read_pages<'p>(
+    pages: &'p PageMap,
+    length: u64,
+    offset: u64,
+    buffer: &mut [u8],
+    view: impl Fn(&'p FilePage) -> Cow<'p, [u8]>,
+) -> usize {
+    let available = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
+    let mut done = 0;
+    while done < available {
+        let at = offset + done as u64;
+        let within = (at % PAGE_BYTES) as usize;
+        let count = (PAGE_BYTES as usize - within).min(available - done);
+        let page = view(page_or_zeroes(pages, at / PAGE_BYTES));
+        buffer[done..done + count].copy_from_slice(&page[within..within + count]);
+        done += count;
+    }
+    done
+}
+
+fn page_or_zeroes(pages: &PageMap, number: u64) -> &FilePage {
+    pages.get(number).map_or(&ZEROES, |page| page)
+}
+
+/// Returns the pages that a range of bytes touches: the first page, and the page after the last.
+fn page_range(offset: u64, length: u64) -> (u64, u64) {
+    let first = offset / PAGE_BYTES;
+    (first, if length == 0 { first } else { offset.saturating_add(length).div_ceil(PAGE_BYTES) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_that_is_freed_again_after_a_failed_fsync_stays_free() {
+        let (mut file, mut read) = (FileContent::default(), [1]);
+        file.write(0, &[7]);
+        file.sync();
+        file.deallocate(0, PAGE_BYTES);
+        file.forget_dirty();
+        file.deallocate(0, PAGE_BYTES);
+        file.sync();
+        assert_eq!((file.read_durable(0, &mut read), read), (1, [0]));
+    }
+}

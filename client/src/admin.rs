@@ -1,21 +1,21 @@
 //! The [`Admin`] operations, which show and change the cluster itself.
 
 mod credential;
-mod keeper;
 mod metadata_check;
 mod node_choice;
 mod node_report;
 mod precaution;
+mod reference;
 mod retirement;
 mod revocation;
 mod upgrade;
 
 pub use credential::PreparedDescent;
 use dfs_core::wire::metadata::GatewayInfo;
-pub use keeper::LostKeeper;
 pub use metadata_check::MetadataCheck;
 pub use node_choice::{InvalidNodeChoice, NodeChoice};
 pub use node_report::{Leaderless, NodeReport};
+pub use reference::LostReference;
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
 
@@ -257,9 +257,9 @@ impl Admin {
         self.count_all_copies(without, counted).await
     }
 
-    /// Like [`Admin::count_copies`], but also calls `at_risk`, with `false`, for the keepers that the totals leave out.
+    /// Like [`Admin::count_copies`], but also calls `at_risk`, with `false`, for the references that the totals leave out.
     ///
-    /// These keepers raise no alarm, or a drain of `without` does not wait for them.
+    /// These references raise no alarm, or a drain of `without` does not wait for them.
     pub async fn count_all_copies(
         &self,
         without: Option<NodeId>,

@@ -201,7 +201,7 @@ impl ErrorKind {
             }
             Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
             Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => ErrorKind::Denied,
-            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom | Rule::RemovedBucketsFull => {
+            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoSpace | Rule::RemovedBucketsFull => {
                 ErrorKind::Quota
             }
             _ => ErrorKind::Refused,

@@ -48,7 +48,6 @@ mod flow;
 mod hedging;
 mod invitation;
 mod joining;
-mod keepers;
 mod leader;
 mod listing;
 pub mod local_file;
@@ -60,6 +59,7 @@ mod peer_health;
 mod prepared;
 mod progress;
 pub mod rate_limit;
+mod references;
 mod removal;
 pub mod report;
 mod restoring;
@@ -84,8 +84,8 @@ mod writer;
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
 pub use admin::{
-    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostKeeper, MemberDescriptions, MetadataCheck,
-    NodeChoice, NodeReport, PreparedDescent, UpgradeStatus,
+    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostReference, MemberDescriptions,
+    MetadataCheck, NodeChoice, NodeReport, PreparedDescent, UpgradeStatus,
 };
 pub use bucket::Buckets;
 pub use client::Client;
@@ -94,7 +94,6 @@ pub use download::{DownloadRequest, FileReader, FileRevision, SpanKind};
 pub use error::{ClientError, ErrorKind, TransferFailure};
 pub use invitation::{InvalidInvitation, Invitation};
 pub use joining::Joining;
-pub use keepers::{AppliedReplication, KeeperListing, KeptCopies};
 pub use listing::{ListedName, Listing};
 pub use memory::TransferMemory;
 pub use mirror::{
@@ -103,6 +102,7 @@ pub use mirror::{
 };
 pub use object::Objects;
 pub use progress::{AlreadyStored, Progress};
+pub use references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use removal::Removal;
 pub use restoring::{EarlierOperation, Restoration, RestoreScope};
 pub use session::{Session, Sessions};

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_holds_for_any_chunk_size_and_leaves_room_for_one() {
+    fn the_bound_holds_for_any_chunk_size_and_leaves_space_for_one() {
         let room = |chunk: u64, chunks| {
             MemoryBudget::new(ChunkSize::try_from(chunk).unwrap(), chunks).own.available_permits()
                 * BLOCK_BYTES as usize

@@ -1,4 +1,4 @@
-//! Verifies files and all other [keepers](KeeperKind): checks every copy of every chunk.
+//! Verifies files and all other [references](ReferenceKind): checks every copy of every chunk.
 //!
 //! The client asks the metadata leader which storage nodes have copies, and asks each node to read its copies from its
 //! disk. No chunk data is transferred. The nodes report damaged and missing copies to the metadata leader, and repair
@@ -15,15 +15,15 @@ pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, Verificat
 use crate::client::Client;
 use crate::download::{FileRevision, list_all};
 use crate::error::ClientError;
-use crate::keepers::KeeperListing;
+use crate::references::ReferenceListing;
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId, NodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::{
-    Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeeperKind, KeeperNames, KeeperRole, KeptBlob,
-    ListedKeeper,
+    Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeptBlob, ListedReference, ReferenceKind, ReferenceNames,
+    ReferenceRole,
 };
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
@@ -49,26 +49,26 @@ impl Client {
         Run::new(self, results).check_file(file).await
     }
 
-    /// Checks a file and its older versions. If no file has the name, it checks all other keepers with this name.
+    /// Checks a file and its older versions. If no file has the name, it checks all other references with this name.
     ///
     /// # Errors
     /// The same as for [`Client::verify`], and [`ClientError::NotFound`] if nothing has the name.
     pub async fn verify_name(&self, name: &FileName, results: &Verification) -> Result<(), ClientError> {
         let run = Run::new(self, results);
-        let others = self.tree().keepers(KeeperNames { prefix: name.into(), is_whole: true });
+        let others = self.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
         match self.tree().stat(name.clone()).await {
             Ok(file) => {
                 run.check_file(&file).await?;
-                run.check_keepers(others.only(|kind| kind == KeeperKind::OlderVersion)).await.map(drop)
+                run.check_references(others.only(|kind| kind == ReferenceKind::OlderVersion)).await.map(drop)
             }
             Err(missing @ ClientError::NotFound { .. }) => {
-                run.check_keepers(others).await?.then_some(()).ok_or(missing)
+                run.check_references(others).await?.then_some(()).ok_or(missing)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Checks every copy of every chunk of all keepers whose names begin with `prefix`. `results` gets the results while
+    /// Checks every copy of every chunk of all references whose names begin with `prefix`. `results` gets the results while
     /// the check runs.
     ///
     /// # Errors
@@ -86,25 +86,25 @@ impl Client {
         while let Some(checked) = checks.next().await {
             checked?;
         }
-        // Files come first, because one that is replaced meanwhile becomes another kind of keeper.
-        run.check_keepers(self.tree().keepers(KeeperNames { prefix, is_whole: false })).await.map(drop)
+        // Files come first, because one that is replaced meanwhile becomes another kind of reference.
+        run.check_references(self.tree().references(ReferenceNames { prefix, is_whole: false })).await.map(drop)
     }
 }
 
-/// The keeper whose blobs are being checked.
+/// The reference whose blobs are being checked.
 #[derive(Clone, Copy, Debug)]
 struct Owner {
     /// Its file; absent for an open upload.
     inode: Option<InodeId>,
     /// The number of copies that it asks for.
     copies: u8,
-    /// True if the keeper consists of one blob. Otherwise its blobs can have other numbers of copies than `copies`.
+    /// True if the reference consists of one blob. Otherwise its blobs can have other numbers of copies than `copies`.
     is_whole: bool,
     /// True if only its chunks with an intact copy are reported.
     is_given_up: bool,
 }
 
-/// Returns true if a request has failed because the keeper no longer exists.
+/// Returns true if a request has failed because the reference no longer exists.
 fn is_gone(error: &ClientError) -> bool {
     matches!(error, ClientError::NotFound { .. } | ClientError::Refused(Refusal::UploadGone))
 }
@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
 
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
         match self.check_revision(file).await {
-            Ok(problems) => self.results.add_keeper(&file.name, KeeperRole::File, Some(file.inode), problems),
+            Ok(problems) => self.results.add_reference(&file.name, ReferenceRole::File, Some(file.inode), problems),
             // The file was deleted after it was listed, and cannot be restored any more.
             Err(ClientError::NotFound { .. }) => self.results.add_gone(),
             Err(error) => return Err(error),
@@ -136,12 +136,12 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks the keepers of a listing. Returns false if it has none.
-    async fn check_keepers(&self, mut listing: KeeperListing) -> Result<bool, ClientError> {
+    /// Checks the references of a listing. Returns false if it has none.
+    async fn check_references(&self, mut listing: ReferenceListing) -> Result<bool, ClientError> {
         let (mut checks, mut has_any) = (FuturesUnordered::new(), false);
         while let Some(listed) = listing.next().await? {
             has_any = true;
-            checks.push(self.check_keeper(listed));
+            checks.push(self.check_reference(listed));
             if checks.len() >= FILES_VERIFIED_AT_ONCE {
                 checks.next().await.transpose()?;
             }
@@ -155,8 +155,8 @@ impl<'a> Run<'a> {
         Ok(has_any)
     }
 
-    async fn check_keeper(&self, listed: ListedKeeper) -> Result<(), ClientError> {
-        let ListedKeeper { keeper, copies, is_given_up, may_read, .. } = &listed;
+    async fn check_reference(&self, listed: ListedReference) -> Result<(), ClientError> {
+        let ListedReference { reference, copies, is_given_up, may_read, .. } = &listed;
         if !may_read {
             self.results.add_denied();
             return Ok(());
@@ -165,8 +165,8 @@ impl<'a> Run<'a> {
             self.results.add_gone();
             return Ok(());
         };
-        let is_whole = listed.blob.is_some() && keeper.role != KeeperRole::Upload && !is_given_up;
-        let owner = Owner { inode: keeper.id.inode(), copies: *copies, is_whole, is_given_up: *is_given_up };
+        let is_whole = listed.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
+        let owner = Owner { inode: reference.id.inode(), copies: *copies, is_whole, is_given_up: *is_given_up };
         let (mut found, mut checked) = (CopyProblems::default(), 0);
         for blob in &blobs {
             match self.check_once(owner, *blob).await {
@@ -180,8 +180,8 @@ impl<'a> Run<'a> {
         }
         if checked == 0 && !blobs.is_empty() {
             self.results.add_gone();
-        } else if checked > 0 || keeper.role != KeeperRole::Displaced {
-            self.results.add_keeper(&keeper.name, keeper.role, owner.inode, found);
+        } else if checked > 0 || reference.role != ReferenceRole::Displaced {
+            self.results.add_reference(&reference.name, reference.role, owner.inode, found);
         }
         Ok(())
     }
@@ -216,10 +216,10 @@ impl<'a> Run<'a> {
         Ok(found)
     }
 
-    /// Checks all copies of a blob, unless that was done for another keeper.
+    /// Checks all copies of a blob, unless that was done for another reference.
     async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
         if owner.is_given_up {
-            // Do not cache this result for other keepers of the blob, because it leaves out the lost chunks.
+            // Do not cache this result for other references of the blob, because it leaves out the lost chunks.
             return self.check_blob(owner, blob).await;
         }
         let (cell, mut is_known) = (self.known(blob.number), true);

@@ -12,10 +12,11 @@ use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_core::wire::metadata::{
-    ChunkTotals, ExplainChunks, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
+    BlobReference, ChunkTotals, ExplainChunks, Health, KeptBlob, NodeMode, ReceiptFilter, ReferenceNames,
+    StorageNodeInfo,
 };
 
-/// Maximum number of receipts, of events and of other keepers that are shown.
+/// Maximum number of receipts, of events and of other references that are shown.
 const HISTORY_MAX: usize = 8;
 
 /// Maximum number of storage nodes that are shown for a chunk.
@@ -23,12 +24,12 @@ const NODES_MAX: usize = 32;
 
 /// Explains a file by its chunk that is in the worst state.
 pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
-    let mut others = other_keepers(client, &name).await?;
+    let mut others = other_references(client, &name).await?;
     let info = match client.tree().stat(name).await {
         // A key that is deleted can still have older versions.
         Err(ClientError::NotFound { .. }) if !others.is_empty() => {
-            let (keeper, worst) = others.remove(0);
-            let file = vec![format!("{keeper}; no chunk under this name is in a worse state than this one")];
+            let (reference, worst) = others.remove(0);
+            let file = vec![format!("{reference}; no chunk under this name is in a worse state than this one")];
             return Ok(WhyReport::File { file, worst: chunk(client, &worst).await?, others: lacking(&others) });
         }
         info => info?,
@@ -46,10 +47,10 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
     Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
 }
 
-/// Returns the other keepers of a name that are in the worst state, each with its worst chunk, and the worst first.
-async fn other_keepers(client: &Client, name: &FileName) -> Result<Vec<(Keeper, ChunkExplanation)>, Failure> {
+/// Returns the other references of a name that are in the worst state, each with its worst chunk, and the worst first.
+async fn other_references(client: &Client, name: &FileName) -> Result<Vec<(BlobReference, ChunkExplanation)>, Failure> {
     let (mut listing, mut found) =
-        (client.tree().keepers(KeeperNames { prefix: name.into(), is_whole: true }), Vec::new());
+        (client.tree().references(ReferenceNames { prefix: name.into(), is_whole: true }), Vec::new());
     while let Some(listed) = listing.next().await? {
         let blobs = if listed.may_read { client.tree().kept_blobs(&listed).await? } else { None };
         let range = |blob: &KeptBlob| {
@@ -57,16 +58,16 @@ async fn other_keepers(client: &Client, name: &FileName) -> Result<Vec<(Keeper, 
             Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
         };
         let worst = client.admin().explain(blobs.iter().flatten().filter_map(range).collect()).await?;
-        found.extend(worst.map(|worst| (listed.keeper, worst)));
+        found.extend(worst.map(|worst| (listed.reference, worst)));
         found.sort_by_key(|(_, worst)| worst.rank());
         found.truncate(HISTORY_MAX);
     }
     Ok(found)
 }
 
-fn lacking(keepers: &[(Keeper, ChunkExplanation)]) -> Vec<String> {
-    let lacking = keepers.iter().filter(|(_, worst)| worst.waits.is_some());
-    lacking.map(|(keeper, worst)| format!("{keeper}: {}", live_copies(worst))).collect()
+fn lacking(references: &[(BlobReference, ChunkExplanation)]) -> Vec<String> {
+    let lacking = references.iter().filter(|(_, worst)| worst.waits.is_some());
+    lacking.map(|(reference, worst)| format!("{reference}: {}", live_copies(worst))).collect()
 }
 
 fn live_copies(told: &ChunkExplanation) -> String {
@@ -79,7 +80,7 @@ fn live_copies(told: &ChunkExplanation) -> String {
     }
 }
 
-/// Says where the members of the stripe of a chunk are, or why the cluster can code nothing.
+/// Says where the shards of the stripe of a chunk are, or why the cluster can code nothing.
 async fn stripe_lines(
     client: &Client,
     told: &ChunkExplanation,
@@ -95,16 +96,15 @@ async fn stripe_lines(
         let holders = Vec::from_iter(holders.iter().copied().map(NodeName::storage));
         format!("{name} is on {}", if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) })
     };
-    Ok(stripe.members.iter().map(line).collect())
+    Ok(stripe.shards.iter().map(line).collect())
 }
 
 /// Explains a chunk.
 pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
     let known = client.admin().nodes().await?.storage;
-    let has_member =
-        |id| told.stripe.iter().flat_map(|stripe| &stripe.members).any(|(_, holders)| holders.contains(&id));
+    let has_shard = |id| told.stripe.iter().flat_map(|stripe| &stripe.shards).any(|(_, holders)| holders.contains(&id));
     let row = |(verdict, id): &(_, NodeId)| {
-        let is_taken = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_member(*id);
+        let is_taken = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(*id);
         let node = known.iter().find(|node| node.address.node == *id)?;
         Some([
             NodeName::storage(*id).to_string(),
@@ -123,7 +123,13 @@ pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnsw
     let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
     Ok(ChunkAnswer {
         chunk: [vec![live_copies(told)], stripe_lines(client, told, &known).await?].concat(),
-        keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
+        references: client
+            .admin()
+            .references_of(told.chunk.blob.number)
+            .await?
+            .iter()
+            .map(BlobReference::to_string)
+            .collect(),
         waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
         next: vec![
             match &*told.stripe {
@@ -196,25 +202,25 @@ fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String
     }
 }
 
-/// Describes the last changes of copies. `is_member` is true if they are known to be those of a member of a stripe.
-async fn receipts(client: &Client, filter: ReceiptFilter, is_member: bool) -> Result<Vec<String>, Failure> {
+/// Describes the last changes of copies. `is_shard` is true if they are known to be those of a shard of a stripe.
+async fn receipts(client: &Client, filter: ReceiptFilter, is_shard: bool) -> Result<Vec<String>, Failure> {
     let (receipts, now) =
         (client.admin().receipts(filter, HISTORY_MAX).await?, client.admin().status().await?.cluster_time);
     let lines = receipts
         .iter()
         .rev()
-        .map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_member)));
+        .map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_shard)));
     Ok(lines.collect())
 }
 
-fn receipt_text(receipt: &ReceiptRecord, is_member: bool) -> String {
+fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
     let (index, source) = (receipt.chunk.index, NodeName::storage(receipt.source));
-    let (chunk, is_member) = match index.group().is_parity() {
+    let (chunk, is_shard) = match index.group().is_parity() {
         true => (
             format!("parity {} of group {} of blob {}", index.slot(), index.group().data(), receipt.chunk.blob.number),
             true,
         ),
-        false => (receipt.chunk.to_string(), is_member),
+        false => (receipt.chunk.to_string(), is_shard),
     };
     let (target, replaced, reason) = match receipt.change {
         CopyChange::Missing => return format!("{chunk} was missing on {source}"),
@@ -224,10 +230,10 @@ fn receipt_text(receipt: &ReceiptRecord, is_member: bool) -> String {
     let old = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
     let why = match reason {
         CopyReason::Found => return format!("{chunk} was found on {source} and read back"),
-        CopyReason::StoreLost | CopyReason::TooFew if is_member && replaced.is_none() => {
+        CopyReason::StoreLost | CopyReason::TooFew if is_shard && replaced.is_none() => {
             "a copy of it was missing".to_owned()
         }
-        CopyReason::Misplaced if is_member => "each member of a stripe needs a disk of its own".to_owned(),
+        CopyReason::Misplaced if is_shard => "each member of a stripe needs a disk of its own".to_owned(),
         CopyReason::NodeDead => format!("{old} was dead"),
         CopyReason::StoreLost => format!("{old} had lost its disk"),
         CopyReason::Drain => format!("{old} was draining"),
@@ -235,7 +241,7 @@ fn receipt_text(receipt: &ReceiptRecord, is_member: bool) -> String {
         CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
         CopyReason::Rebalance => format!("{target} was emptier"),
     };
-    // Say "sent" for a stripe member, because its sender may have computed it instead of reading a copy.
-    let sent = if is_member { "sent" } else { "copied" };
+    // Say "sent" for a stripe shard, because its sender may have computed it instead of reading a copy.
+    let sent = if is_shard { "sent" } else { "copied" };
     format!("{chunk} was {sent} from {source} to {target} and read back, because {why}")
 }

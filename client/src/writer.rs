@@ -68,7 +68,7 @@ pub trait FileChange: Send {
     }
 
     /// Runs a merge that makes room for the commit. A change can watch it, and use its result for the next plan.
-    fn make_room(&mut self, merging: Merging<'_>) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    fn make_space(&mut self, merging: Merging<'_>) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { merging.await.map(drop).map_err(Self::error) }
     }
 }
@@ -164,11 +164,11 @@ impl<'a> FileWriter<'a> {
                 ClientError::Refused(Refusal::TooManyExtents { span })
                     if matches!(commit.mode, CommitMode::InPlace | CommitMode::Append) =>
                 {
-                    change.make_room(merge::make_room(*self, &commit, span)).await?;
+                    change.make_space(merge::make_space(*self, &commit, span)).await?;
                 }
                 // Free the stored bytes that the file no longer uses, because they may be what exceeds the quota.
                 ClientError::QuotaExceeded(_) if commit.mode == CommitMode::InPlace && retrying.is_none() => {
-                    change.make_room(merge::free_unused(client, &commit.target)).await?;
+                    change.make_space(merge::free_unused(client, &commit.target)).await?;
                 }
                 _ => return Err(C::error(error)),
             }

@@ -131,7 +131,7 @@ impl Layout {
 /// Returns how much space the other `nodes` lack for the chunks of the `leaving` ones, or `None` if the chunks fit.
 /// Space that would need several copies of a chunk in one failure domain does not count.
 #[must_use]
-pub fn lacking_room(mut nodes: Vec<NodeSpace>, leaving: &[NodeId], replication: u8) -> Option<ByteCount> {
+pub fn lacking_space(mut nodes: Vec<NodeSpace>, leaving: &[NodeId], replication: u8) -> Option<ByteCount> {
     let moving: u64 = nodes.iter().filter(|it| leaving.contains(&it.node)).map(|it| it.load.chunk_bytes).sum();
     let stored: u64 = nodes.iter().map(|it| it.load.chunk_bytes).sum();
     nodes.retain(|it| !leaving.contains(&it.node));
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_disk_can_leave_if_its_chunks_fit_into_other_failure_domains() {
-        let lacking = |disks: &[(u64, u64, u64)]| lacking_room(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0);
+        let lacking = |disks: &[(u64, u64, u64)]| lacking_space(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0);
         assert_eq!(lacking(&[(0, 1, 0), (0, 2, 50), (0, 3, 50), (0, 4, 50)]), None);
         assert_eq!(lacking(&[(0, 1, 999), (0, 2, 20), (0, 3, 20), (0, 4, 20)]), Some(40));
         assert!(lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(), "one host has all the room");

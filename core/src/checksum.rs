@@ -151,7 +151,7 @@ impl ChunkHasher {
                 bytes = rest;
                 continue;
             }
-            let (head, rest) = bytes.split_at(bytes.len().min(self.crcs.room_in_block()));
+            let (head, rest) = bytes.split_at(bytes.len().min(self.crcs.space_in_block()));
             self.block.update(head);
             if self.crcs.update_block(head) {
                 self.digests.push(Digest(std::mem::take(&mut self.block).finalize().into()));
@@ -169,7 +169,7 @@ impl ChunkHasher {
     /// Returns the checksums of all bytes that were added.
     #[must_use]
     pub fn finish(mut self) -> ChunkSums {
-        if self.crcs.room_in_block() < BLOCK_BYTES as usize {
+        if self.crcs.space_in_block() < BLOCK_BYTES as usize {
             self.digests.push(Digest(std::mem::take(&mut self.block).finalize().into()));
         }
         let (length, crcs) = self.crcs.finish();
@@ -195,7 +195,7 @@ impl BlockCrcs {
     /// Adds the next bytes of the chunk.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let (head, rest) = bytes.split_at(bytes.len().min(self.room_in_block()));
+            let (head, rest) = bytes.split_at(bytes.len().min(self.space_in_block()));
             self.update_block(head);
             bytes = rest;
         }
@@ -210,13 +210,13 @@ impl BlockCrcs {
     /// Returns the number of bytes that were added, and the CRC32C of each block.
     #[must_use]
     pub fn finish(mut self) -> (u32, Vec<u32>) {
-        if self.room_in_block() < BLOCK_BYTES as usize {
+        if self.space_in_block() < BLOCK_BYTES as usize {
             self.done.push(self.current);
         }
         (self.length, self.done)
     }
 
-    fn room_in_block(&self) -> usize {
+    fn space_in_block(&self) -> usize {
         (BLOCK_BYTES - self.length % BLOCK_BYTES) as usize
     }
 

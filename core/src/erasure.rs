@@ -1,9 +1,9 @@
 //! Erasure coding: two parity chunks protect four chunks of a blob. See ADR 0065.
 //!
-//! Four consecutive chunks and their two parity chunks are the *members* of a *stripe*. Any four members can rebuild the others.
-//! Members past the end of the blob are zeros, and need no disk. The parity of a group of chunks is another group of the same blob.
+//! Four consecutive chunks and their two parity chunks are the *shards* of a *stripe*. Any four shards can rebuild the others.
+//! Shards past the end of the blob are zeros, and need no disk. The parity of a group of chunks is another group of the same blob.
 //!
-//! This file has the layout. [`rebuild`] and [`decode`] compute members, and [`margin`] and [`SpreadLimit`] judge where they are.
+//! This file has the layout. [`rebuild`] and [`decode`] compute shards, and [`margin`] and [`SpreadLimit`] judge where they are.
 
 mod code;
 mod spread;
@@ -25,13 +25,13 @@ use std::fmt;
 use std::ops::Range;
 
 /// The number of data chunks in a stripe.
-pub const DATA_MEMBERS: usize = 4;
+pub const DATA_SHARDS: usize = 4;
 /// The number of parity chunks in a stripe.
-pub const PARITY_MEMBERS: usize = 2;
+pub const PARITY_SHARDS: usize = 2;
 /// The number of both. The data chunks come first.
-pub const MEMBERS: usize = DATA_MEMBERS + PARITY_MEMBERS;
+pub const SHARDS: usize = DATA_SHARDS + PARITY_SHARDS;
 /// The number of copies that survives as many lost disks as a complete stripe does.
-pub const LIKE_COPIES: u8 = PARITY_MEMBERS as u8 + 1;
+pub const LIKE_COPIES: u8 = PARITY_SHARDS as u8 + 1;
 
 /// Blobs up to this size keep their copies, in bytes.
 pub const UNCODED_BYTES_MAX: u64 = 1 << 20;
@@ -50,7 +50,7 @@ const DIGEST_BYTES: u32 = size_of::<Digest>() as u32;
 pub enum CodingStage {
     /// The parity is being made. The data chunks still have all their copies.
     Building,
-    /// Each member needs one copy, on a disk of its own.
+    /// Each shard needs one copy, on a disk of its own.
     Coded,
     /// The data chunks get their copies back. Then the parity is deleted.
     Leaving,
@@ -61,7 +61,7 @@ pub enum CodingStage {
 pub struct Coding {
     /// The stage.
     pub stage: CodingStage,
-    /// The sizes of the members.
+    /// The sizes of the shards.
     pub shape: GroupShape,
     /// The epoch of the parity chunks; see [`parity_epoch`].
     pub epoch: Epoch,
@@ -81,12 +81,12 @@ pub struct GroupShape {
     bytes: u32,
 }
 
-/// The positions and lengths of the members of one stripe.
+/// The positions and lengths of the shards of one stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stripe {
     first: ChunkIndex,
     /// The lengths of the data chunks in bytes. The first is the longest.
-    lengths: [u32; DATA_MEMBERS],
+    lengths: [u32; DATA_SHARDS],
 }
 
 /// Why a blob is not erasure coded, and keeps its copies.
@@ -108,7 +108,7 @@ pub enum CodingObstacle {
     /// The cluster has too few disks or failure domains for a stripe; see [`SpreadShortage`].
     Disks,
     /// Too few storage nodes are alive and have room for a stripe.
-    Room,
+    Space,
     /// Clients that cannot read coded data were seen in the last week.
     OldClients,
     /// The budget of rebalancing is zero.
@@ -170,9 +170,9 @@ pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64,
         return Err(Unsuitable::LargeChunks);
     }
     let chunk = u64::from(chunk_size.bytes());
-    let stripe = DATA_MEMBERS as u64 * chunk;
+    let stripe = DATA_SHARDS as u64 * chunk;
     let widths = bytes / stripe * chunk + (bytes % stripe).min(chunk);
-    let coded = bytes.saturating_add(PARITY_MEMBERS as u64 * widths);
+    let coded = bytes.saturating_add(PARITY_SHARDS as u64 * widths);
     let saves_a_fifth = u128::from(coded) * 5 <= u128::from(bytes) * u128::from(copies) * 4;
     if saves_a_fifth { Ok(coded) } else { Err(Unsuitable::LittleSaving) }
 }
@@ -185,8 +185,8 @@ pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
         None => STREAM_CHUNK_BYTES,
         Some(..=UNCODED_BYTES_MAX) => return ChunkSize::default(),
         Some(bytes) => {
-            let stripes = bytes.div_ceil(DATA_MEMBERS as u64 * u64::from(CHUNK_BYTES_DEFAULT));
-            bytes.div_ceil(DATA_MEMBERS as u64 * stripes).next_multiple_of(BLOCK_BYTES.into())
+            let stripes = bytes.div_ceil(DATA_SHARDS as u64 * u64::from(CHUNK_BYTES_DEFAULT));
+            bytes.div_ceil(DATA_SHARDS as u64 * stripes).next_multiple_of(BLOCK_BYTES.into())
         }
     };
     ChunkSize::try_from(chunk).unwrap_or_default()
@@ -211,7 +211,7 @@ impl Coding {
 }
 
 impl GroupShape {
-    const CODE: (u8, u8) = (DATA_MEMBERS as u8, PARITY_MEMBERS as u8);
+    const CODE: (u8, u8) = (DATA_SHARDS as u8, PARITY_SHARDS as u8);
 
     /// Returns the shape of a group of a blob with `bytes`.
     #[must_use]
@@ -242,81 +242,81 @@ impl GroupShape {
     /// Returns the number of parity chunks.
     #[must_use]
     pub fn parity_chunks(self) -> u32 {
-        self.data_chunks().div_ceil(DATA_MEMBERS as u32) * PARITY_MEMBERS as u32
+        self.data_chunks().div_ceil(DATA_SHARDS as u32) * PARITY_SHARDS as u32
     }
 
     /// Returns the length of the parity chunks in bytes.
     #[must_use]
     pub fn parity_bytes(self) -> u64 {
-        self.stripes(GroupIndex(0)).map(|stripe| PARITY_MEMBERS as u64 * u64::from(stripe.length(DATA_MEMBERS))).sum()
+        self.stripes(GroupIndex(0)).map(|stripe| PARITY_SHARDS as u64 * u64::from(stripe.length(DATA_SHARDS))).sum()
     }
 
     /// Returns the stripes of the group.
     pub fn stripes(self, group: GroupIndex) -> impl Iterator<Item = Stripe> {
-        (0..self.data_chunks()).step_by(DATA_MEMBERS).map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
+        (0..self.data_chunks()).step_by(DATA_SHARDS).map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
     }
 
-    /// Returns the stripe of a data or parity chunk of the group, and its number as a member.
+    /// Returns the stripe of a data or parity chunk of the group, and its number as a shard.
     #[must_use]
     pub fn stripe_of(self, chunk: ChunkIndex) -> (Stripe, usize) {
         let slot = chunk.slot() as usize;
-        let (number, member) = match chunk.group().is_parity() {
-            true => (slot / PARITY_MEMBERS, DATA_MEMBERS + slot % PARITY_MEMBERS),
-            false => (slot / DATA_MEMBERS, slot % DATA_MEMBERS),
+        let (number, shard) = match chunk.group().is_parity() {
+            true => (slot / PARITY_SHARDS, DATA_SHARDS + slot % PARITY_SHARDS),
+            false => (slot / DATA_SHARDS, slot % DATA_SHARDS),
         };
-        let first = number * DATA_MEMBERS;
+        let first = number * DATA_SHARDS;
         let lengths = std::array::from_fn(|at| self.chunk_size.chunk_length(self.bytes(), (first + at) as u64));
-        (Stripe { first: chunk.group().data().chunk(first as u32), lengths }, member)
+        (Stripe { first: chunk.group().data().chunk(first as u32), lengths }, shard)
     }
 
     /// Returns the length of a data or parity chunk of the group in bytes.
     #[must_use]
     pub fn chunk_length(self, chunk: ChunkIndex) -> u32 {
-        let (stripe, member) = self.stripe_of(chunk);
-        stripe.length(member)
+        let (stripe, shard) = self.stripe_of(chunk);
+        stripe.length(shard)
     }
 }
 
 impl Stripe {
-    /// Returns the numbers of the members that are not past the end of the blob.
-    pub fn members(self) -> impl Iterator<Item = usize> + Clone {
-        (0..MEMBERS).filter(move |member| self.coded_length(*member) > 0)
+    /// Returns the numbers of the shards that are not past the end of the blob.
+    pub fn shards(self) -> impl Iterator<Item = usize> + Clone {
+        (0..SHARDS).filter(move |shard| self.coded_length(*shard) > 0)
     }
 
-    /// Returns how many members are needed to rebuild the others.
+    /// Returns how many shards are needed to rebuild the others.
     #[must_use]
-    pub fn members_needed(self) -> usize {
-        self.members().count().saturating_sub(PARITY_MEMBERS)
+    pub fn shards_needed(self) -> usize {
+        self.shards().count().saturating_sub(PARITY_SHARDS)
     }
 
-    /// Returns the position of a member in its blob.
+    /// Returns the position of a shard in its blob.
     #[must_use]
-    pub fn chunk(self, member: usize) -> ChunkIndex {
+    pub fn chunk(self, shard: usize) -> ChunkIndex {
         let (group, slot) = (self.first.group(), self.first.slot() as usize);
-        match member.checked_sub(DATA_MEMBERS) {
-            None => group.chunk((slot + member) as u32),
-            Some(parity) => group.parity().chunk((slot / DATA_MEMBERS * PARITY_MEMBERS + parity) as u32),
+        match shard.checked_sub(DATA_SHARDS) {
+            None => group.chunk((slot + shard) as u32),
+            Some(parity) => group.parity().chunk((slot / DATA_SHARDS * PARITY_SHARDS + parity) as u32),
         }
     }
 
-    /// Returns the length of a member in bytes. A parity chunk ends with the block digests of the data chunks.
+    /// Returns the length of a shard in bytes. A parity chunk ends with the block digests of the data chunks.
     #[must_use]
-    pub fn length(self, member: usize) -> u32 {
-        self.lengths.get(member).copied().unwrap_or_else(|| self.digests_of(DATA_MEMBERS).start)
+    pub fn length(self, shard: usize) -> u32 {
+        self.lengths.get(shard).copied().unwrap_or_else(|| self.digests_of(DATA_SHARDS).start)
     }
 
-    /// Returns the length of a member in bytes, without the block digests at the end of a parity chunk.
+    /// Returns the length of a shard in bytes, without the block digests at the end of a parity chunk.
     #[must_use]
-    pub fn coded_length(self, member: usize) -> u32 {
-        self.lengths.get(member).copied().unwrap_or(self.lengths[0])
+    pub fn coded_length(self, shard: usize) -> u32 {
+        self.lengths.get(shard).copied().unwrap_or(self.lengths[0])
     }
 
-    /// Returns the byte range in each parity chunk that has the block digests of the data chunk `member`.
+    /// Returns the byte range in each parity chunk that has the block digests of the data chunk `shard`.
     #[must_use]
-    pub fn digests_of(self, member: usize) -> Range<u32> {
+    pub fn digests_of(self, shard: usize) -> Range<u32> {
         let bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;
-        let offset = self.lengths[0] + self.lengths.iter().take(member).map(bytes).sum::<u32>();
-        offset..offset + self.lengths.get(member).map_or(0, bytes)
+        let offset = self.lengths[0] + self.lengths.iter().take(shard).map(bytes).sum::<u32>();
+        offset..offset + self.lengths.get(shard).map_or(0, bytes)
     }
 }
 
@@ -360,7 +360,7 @@ impl fmt::Display for CodingObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CodingObstacle::Disks => "the cluster has too few disks, hosts, racks or zones for a stripe",
-            CodingObstacle::Room => "too few disks are in service and have room for a stripe",
+            CodingObstacle::Space => "too few disks are in service and have room for a stripe",
             CodingObstacle::OldClients => "clients of 0.1.0, which cannot decode, were seen in the last week",
             CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
         })

@@ -56,7 +56,7 @@ pub enum Problem {
     /// The disks of these storage nodes do not respond.
     StorageDisksHang(Vec<NodeId>),
     /// These storage nodes should keep backups of the metadata, but have no room for the next one.
-    NoRoomForBackup(Vec<NodeId>),
+    NoSpaceForBackup(Vec<NodeId>),
     /// This many chunks have one live copy, and should have more.
     ChunksWithLastCopy(u64),
     /// This many chunks have too few copies, but at least two.
@@ -173,7 +173,7 @@ impl Problem {
             Problem::CopiesUnchecked => ProblemKind::CopiesUnchecked,
             Problem::ChunksUnavailable(_) => ProblemKind::ChunksUnavailable,
             Problem::StorageDisksHang(_) => ProblemKind::StorageDisksHang,
-            Problem::NoRoomForBackup(_) => ProblemKind::NoRoomForBackup,
+            Problem::NoSpaceForBackup(_) => ProblemKind::NoSpaceForBackup,
             Problem::ChunksWithLastCopy(_) => ProblemKind::ChunksWithLastCopy,
             Problem::ChunksUnderReplicated(_) => ProblemKind::ChunksUnderReplicated,
             Problem::MetadataNodesDegraded(_) => ProblemKind::MetadataNodesDegraded,
@@ -233,7 +233,7 @@ impl Problem {
         match self {
             Problem::DiskFailed(node) => std::slice::from_ref(node),
             Problem::StorageDisksHang(nodes)
-            | Problem::NoRoomForBackup(nodes)
+            | Problem::NoSpaceForBackup(nodes)
             | Problem::KeysUnknown(nodes)
             | Problem::StorageDisksFull(nodes)
             | Problem::StorageNodesDraining(nodes)
@@ -264,7 +264,7 @@ impl Problem {
             | Problem::CopiesUnchecked
             | Problem::ChunksUnavailable(_)
             | Problem::StorageDisksHang(_)
-            | Problem::NoRoomForBackup(_)
+            | Problem::NoSpaceForBackup(_)
             | Problem::ChunksWithLastCopy(_)
             | Problem::ChunksUnderReplicated(_)
             | Problem::MetadataNodesDegraded(_)

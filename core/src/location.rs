@@ -132,7 +132,7 @@ pub fn others(copies: &[Domains], place: usize) -> Vec<Domains> {
 /// Returns true if a further copy on `node` would share a host only because another host cannot take it now. The chunk has
 /// `copies` and should have `replication`. `hosts` is the number of hosts that stay in the cluster, dead ones included.
 #[must_use]
-pub fn is_stand_in(node: Domains, copies: &[Domains], replication: usize, hosts: usize) -> bool {
+pub fn is_temporary_replica(node: Domains, copies: &[Domains], replication: usize, hosts: usize) -> bool {
     !DomainKind::Host.is_new(node, copies)
         && copies.len() - DomainKind::Host.count(copies) >= replication.saturating_sub(hosts)
 }

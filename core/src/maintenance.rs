@@ -31,7 +31,7 @@ pub enum MaintenanceRisk {
     /// The other present metadata nodes are no majority.
     Majority(Majority),
     /// The other present metadata nodes that have room on their disks are no majority, so uploads would be refused.
-    MetadataRoom(Majority),
+    MetadataSpace(Majority),
 }
 
 /// Returns the metadata nodes that are on the host with the name `host`, or on a host whose storage nodes are all `chosen`.
@@ -63,14 +63,16 @@ pub fn find_member_risk(
     // There is no risk if none of the leaving nodes works now.
     let needed = members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
     let away = members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
-    let is_away = |node| leaving.contains(&node) || away.contains(&node) || excused.contains(&node);
-    let (votes, room) =
-        (Majority::without(members, is_away), Majority::without(members, |node| is_away(node) || full.contains(&node)));
+    let is_offline = |node| leaving.contains(&node) || away.contains(&node) || excused.contains(&node);
+    let (votes, room) = (
+        Majority::without(members, is_offline),
+        Majority::without(members, |node| is_offline(node) || full.contains(&node)),
+    );
     // Ignore full disks if uploads are refused already. The maintenance may be meant to fix such a disk.
-    let has_room_now = Majority::without(members, |node| full.contains(&node)).holds();
+    let has_space_now = Majority::without(members, |node| full.contains(&node)).holds();
     let risk = match votes.holds() {
         false => Some(MaintenanceRisk::Majority(votes)),
-        true => (has_room_now && !room.holds()).then_some(MaintenanceRisk::MetadataRoom(room)),
+        true => (has_space_now && !room.holds()).then_some(MaintenanceRisk::MetadataSpace(room)),
     };
     risk.map(|risk| (needed.address.node, risk))
 }
@@ -92,8 +94,8 @@ pub fn find_risk(
         return Some(MaintenanceRisk::Chunks(on_node.without_active_copy));
     }
     let takes_writes = |info: &&StorageNodeInfo| {
-        let has_room = info.load.is_some_and(|load| !load.refuses_chunks);
-        (info.health, info.mode) == (Health::Alive, NodeMode::Active) && has_room && info.unreachable.is_none()
+        let has_space = info.load.is_some_and(|load| !load.refuses_chunks);
+        (info.health, info.mode) == (Health::Alive, NodeMode::Active) && has_space && info.unreachable.is_none()
     };
     let domains = |info: &StorageNodeInfo| info.location.domains();
     let left: Vec<Domains> =
@@ -120,7 +122,7 @@ impl fmt::Display for MaintenanceRisk {
                     "the cluster would stop: a majority needs {needed}, and {left} would be working and not in maintenance"
                 )
             }
-            MaintenanceRisk::MetadataRoom(Majority { left, needed }) => {
+            MaintenanceRisk::MetadataSpace(Majority { left, needed }) => {
                 write!(
                     f,
                     "uploads would be refused: they need {needed} metadata nodes with free space, and {left} would be left"

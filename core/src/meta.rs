@@ -6,7 +6,7 @@
 //! chosen storage nodes. `apply` checks these values.
 //!
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `keeper`, `access`, `upkeep`, `log`.
+//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`, `upkeep`, `log`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
 //!
@@ -32,10 +32,10 @@ mod cluster;
 mod commit;
 mod inode;
 pub mod inspect;
-mod keeper;
 mod log;
 mod object;
 mod record;
+mod reference;
 mod replica;
 mod session;
 mod snapshot;
@@ -76,12 +76,12 @@ pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload};
-pub use keeper::give_up::GiveUpKeeper;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::decision::PendingEvents;
 pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};
+pub use reference::give_up::AbandonReference;
 pub use replica::coding::{AdvanceCoding, CodingStep, RecordOldClient, may_code, survey_coding};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::group_facts::{chunk_facts, group_facts};

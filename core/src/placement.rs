@@ -5,7 +5,7 @@
 //! overloaded. The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
 
 use crate::id::NodeId;
-use crate::location::{Domains, is_stand_in};
+use crate::location::{Domains, is_temporary_replica};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
@@ -93,7 +93,7 @@ pub fn choose(
             Some(shortage) => shortage.kind.is_new(candidate.domains, &taken),
             None if has_quorum => {
                 !excluded.contains(&candidate.node)
-                    && !is_stand_in(candidate.domains, &taken, replication.into(), hosts)
+                    && !is_temporary_replica(candidate.domains, &taken, replication.into(), hosts)
             }
             None => true,
         };

@@ -42,7 +42,7 @@ impl PreparedBlobs {
 
     /// Returns how many blobs a user can prepare ahead. The limit is low, so that unused ones cannot block the user's small files.
     #[must_use]
-    pub fn room_ahead(&self, user: &str) -> usize {
+    pub fn space_ahead(&self, user: &str) -> usize {
         let prepared = self.users.get(user).map_or(0, BTreeMap::len);
         (PREPARED_BLOBS_MAX / 4).saturating_sub(prepared).min(PREPARED_AHEAD_MAX.into())
     }
@@ -71,6 +71,6 @@ mod tests {
         assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
-        assert_eq!([prepared.room_ahead("eve"), prepared.room_ahead("bob")], [0, PREPARED_AHEAD_MAX.into()]);
+        assert_eq!([prepared.space_ahead("eve"), prepared.space_ahead("bob")], [0, PREPARED_AHEAD_MAX.into()]);
     }
 }

@@ -34,9 +34,9 @@ mod outbox;
 mod plan;
 mod scan_schedule;
 mod spread;
-mod stand_in;
 mod stripe;
 mod stripe_plan;
+mod temporary_replica;
 
 #[cfg(test)]
 mod tests;
@@ -145,7 +145,7 @@ impl GroupFacts {
         self.is_stored() && is_by_copies && chunk.in_service(nodes).count() > usize::from(self.replication)
     }
 
-    /// Returns the same group with other chunks. `parity` still has all members of its stripes.
+    /// Returns the same group with other chunks. `parity` still has all shards of its stripes.
     #[must_use]
     pub fn with_chunks(&self, chunks: Vec<ChunkFacts>) -> GroupFacts {
         GroupFacts { chunks, parity: self.parity.clone(), ..*self }
@@ -161,9 +161,9 @@ pub enum FileStatus {
         /// When the upload last made progress, in cluster time.
         progress: ClusterTime,
     },
-    /// A keeper such as a named file or an older version needs the content. Its loss raises the alarm.
+    /// A reference such as a named file or an older version needs the content. Its loss raises the alarm.
     Visible,
-    /// Only the trash, displaced extents or keepers that are given up need the content. It is repaired after others with as
+    /// Only the trash, displaced extents or references that are given up need the content. It is repaired after others with as
     /// few copies, and not reported as unavailable.
     Removed,
     /// Nobody can read the file any more. It is not repaired.
@@ -217,9 +217,9 @@ impl CopyFacts {
     /// Returns true if the node of the copy is dead, but is expected back after its maintenance.
     #[must_use]
     pub fn returns(&self, nodes: &KnownNodes) -> bool {
-        let is_away =
+        let is_offline =
             |node: &NodeFacts| matches!((node.health, node.mode), (Health::Dead, NodeMode::Maintenance { .. }));
-        self.counts && nodes.get(&self.node).is_some_and(is_away)
+        self.counts && nodes.get(&self.node).is_some_and(is_offline)
     }
 
     /// Returns true if the node of the copy is dead, but is expected back after the reboot of its host.

@@ -11,8 +11,8 @@
 //! unsealed record is absent or complete.
 //!
 //! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at the end of the last
-//! segment. Two *lanes*, threads that run jobs one after the other, do the disk work. The *writes* lane writes the
-//! payload of each writer into its region. Sealing passes the last piece of the record to the *flushes* lane, which writes
+//! segment. Two *workers*, threads that run jobs one after the other, do the disk work. The *writes* worker writes the
+//! payload of each writer into its region. Sealing passes the last piece of the record to the *flushes* worker, which writes
 //! those of all waiting records, makes them durable with one fdatasync per segment, adds them to the index, and then reports
 //! success to the writers.
 //!
@@ -21,7 +21,7 @@
 //! the disk is full, the store refuses new chunks and loses nothing. It also refuses them while the disk does not respond.
 //!
 //! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
-//! wait for the writes lane. Callers limit the number of writers and readers.
+//! wait for the writes worker. Callers limit the number of writers and readers.
 //!
 //! **Space.** The region of a deleted record is freed at once, and a segment without records is removed. File systems that
 //! cannot free parts of a file keep the space until the other records of the segment have moved.
@@ -80,7 +80,7 @@ use dfs_core::wire::chunk::HeldChunk;
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
-use flush::WriteLanes;
+use flush::WriteWorkers;
 use identity::Identity;
 use records::StoredRecords;
 use std::convert::Infallible;
@@ -257,7 +257,7 @@ pub enum BeginWrite {
 #[derive(Clone)]
 pub struct ChunkStore {
     stored: Arc<StoredRecords>,
-    lanes: Arc<WriteLanes>,
+    workers: Arc<WriteWorkers>,
     membership: Arc<Mutex<Option<StoreMembership>>>,
     /// True if the start has found that the store may lack chunks that it had before.
     may_have_lost: bool,
@@ -284,15 +284,15 @@ impl ChunkStore {
             let recovered = recovered?;
             let (membership, may_have_lost) = (recovered.identity.membership, recovered.may_have_lost);
             let stored = Arc::new(StoredRecords::new(owned, disk, recovered, &settings, now));
-            Ok((Arc::new(WriteLanes::new(stored, sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
+            Ok((Arc::new(WriteWorkers::new(stored, sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
         };
-        let (lanes, membership, may_have_lost) = scope_blocking(scope, work).await?;
-        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, keep_house(Arc::downgrade(&lanes)));
-        let compacting = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&lanes)));
-        let watching = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&lanes)));
+        let (workers, membership, may_have_lost) = scope_blocking(scope, work).await?;
+        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, keep_house(Arc::downgrade(&workers)));
+        let compacting = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&workers)));
+        let watching = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&workers)));
         Ok(ChunkStore {
-            stored: lanes.stored.clone(),
-            lanes,
+            stored: workers.stored.clone(),
+            workers,
             membership,
             may_have_lost,
             _tasks: Arc::new([housekeeping, compacting, watching]),
@@ -315,11 +315,12 @@ impl ChunkStore {
         }
         let key = RecordKey { chunk, epoch };
         let claim = self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
-        let (lanes, now) = (self.lanes.clone(), Instant::now());
-        match ChunkWriter::try_begin(&lanes, claim, length, now) {
+        let (workers, now) = (self.workers.clone(), Instant::now());
+        match ChunkWriter::try_begin(&workers, claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
-                let begun = scope_blocking(&self.stored.scope, move || ChunkWriter::begin(&lanes, claim, length, now));
+                let begun =
+                    scope_blocking(&self.stored.scope, move || ChunkWriter::begin(&workers, claim, length, now));
                 self.stored.health.unless_hanging(begun).await?
             }
         }
@@ -411,7 +412,7 @@ impl ChunkStore {
             }
             saved
         };
-        self.lanes.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+        self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// From now on, holds space for a backup of the metadata that is somewhat larger than `backup_bytes`.
@@ -423,14 +424,14 @@ impl ChunkStore {
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the disk.
-    pub fn make_room_for_backup(&self, bytes: u64) -> io::Result<()> {
-        self.stored.allocator.make_room_for_backup(bytes)
+    pub fn make_space_for_backup(&self, bytes: u64) -> io::Result<()> {
+        self.stored.allocator.make_space_for_backup(bytes)
     }
 
     /// Returns the name of each worker thread of the chunk store, and the number of jobs that wait for that thread.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
-        [("chunk-writes", self.lanes.writes.waiting()), ("chunk-flushes", self.lanes.flushes.waiting())]
+        [("chunk-writes", self.workers.writes.waiting()), ("chunk-flushes", self.workers.flushes.waiting())]
     }
 
     /// Returns the chunk store's load: its disk space, chunks, reads and writes. Does not access the disk.
@@ -458,22 +459,22 @@ impl ChunkStore {
         if self.stored.health.closed.swap(true, Ordering::AcqRel) {
             return;
         }
-        self.lanes.sealed.idle().await;
+        self.workers.sealed.idle().await;
         let stored = self.stored.clone();
-        let _ = self.lanes.writes.run(move || stored.health.writes_closed.store(true, Ordering::Release)).await;
+        let _ = self.workers.writes.run(move || stored.health.writes_closed.store(true, Ordering::Release)).await;
         let stored = self.stored.clone();
-        let _ = self.lanes.flushes.run(move || stored.finish()).await;
+        let _ = self.workers.flushes.run(move || stored.finish()).await;
     }
 }
 
 /// Background task of a chunk store: regularly updates the known free disk space, and saves a checkpoint of the index
 /// when one is due.
-async fn keep_house(lanes: Weak<WriteLanes>) -> Infallible {
+async fn keep_house(workers: Weak<WriteWorkers>) -> Infallible {
     let mut saved = Instant::now();
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
-        let Some(lanes) = lanes.upgrade() else { return pending().await };
-        let stored = &lanes.stored;
+        let Some(workers) = workers.upgrade() else { return pending().await };
+        let stored = &workers.stored;
         let now = Instant::now();
         let looking = stored.clone();
         let _ =
@@ -483,7 +484,7 @@ async fn keep_house(lanes: Weak<WriteLanes>) -> Infallible {
         if unsaved >= CHECKPOINT_BYTES || has_changed && now.saturating_duration_since(saved) >= CHECKPOINT_INTERVAL {
             let saving = stored.clone();
             // An error marks the whole store as failed, which ends the node.
-            let _ = lanes.flushes.run(move || saving.save_checkpoint()).await;
+            let _ = workers.flushes.run(move || saving.save_checkpoint()).await;
             saved = now;
         }
     }

@@ -130,7 +130,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::AccessKeyExists
         | BucketRefusal::TooManyAccessKeys => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return key_conflict(refusal),
-        BucketRefusal::NoRoom | BucketRefusal::RemovedBucketsFull => return quota_exceeded(refusal),
+        BucketRefusal::NoSpace | BucketRefusal::RemovedBucketsFull => return quota_exceeded(refusal),
     };
     let advice = match refusal {
         BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {
@@ -190,7 +190,7 @@ mod tests {
             Some(403)
         );
         assert_eq!([Refusal::NameConflict, Refusal::DirectoryGone].map(status), [Some(409), Some(404)]);
-        assert_eq!([BucketRefusal::Locked, BucketRefusal::NoRoom].map(status), [Some(403); 2]);
+        assert_eq!([BucketRefusal::Locked, BucketRefusal::NoSpace].map(status), [Some(403); 2]);
     }
 
     #[test]

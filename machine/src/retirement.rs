@@ -63,7 +63,7 @@ pub async fn retire(
     let ids: Vec<_> = nodes.iter().map(|node| node.name.id).collect();
     // `begin_drains` checks this too, but `drain_or_lock` may begin a drain earlier.
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
-    client.admin().check_room(&ids).await?;
+    client.admin().check_space(&ids).await?;
     let listed = client.admin().nodes().await?.storage;
     let (mut registered, mut locks) = (Vec::new(), Vec::new());
     let mut removals: BTreeMap<_, _> = nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();

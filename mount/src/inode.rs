@@ -177,7 +177,7 @@ impl LiveInodes {
 
     /// Returns the names of the files in a directory that the cluster does not know yet, sorted.
     pub fn new_files(&self, directory: InodeId) -> Vec<OsString> {
-        let is_new = |id| self.get(id).is_some_and(|inode| inode.state.lock().life.is_local());
+        let is_new = |id| self.get(id).is_some_and(|inode| inode.state.lock().lifecycle.is_local());
         self.names.lock().entries(directory).filter(|(_, id)| is_new(*id)).map(|(name, _)| name.to_owned()).collect()
     }
 }

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
     use crate::inode::LiveInodes;
     use crate::limit::INODE_OVERHEAD_BYTES;
-    use crate::state::{InodeState, Life};
+    use crate::state::{InodeState, Lifecycle};
     use dfs_core::time::FileTime;
     use tokio::time::Instant;
 
@@ -106,7 +106,7 @@ mod tests {
         let (live, mut cache) =
             (LiveInodes::new(InodeId(1), Default::default()), InodeCache::new(8 * INODE_OVERHEAD_BYTES));
         let directory =
-            |id| live.create(InodeState::new(InodeId(id), Life::Directory, FileTime(1).into(), Instant::now()));
+            |id| live.create(InodeState::new(InodeId(id), Lifecycle::Directory, FileTime(1).into(), Instant::now()));
         let (open, removed) = (directory(2), directory(3));
         removed.state.lock().handle_unlinked(Instant::now());
         for inode in [directory(1), Arc::clone(&open), removed, directory(4)] {

@@ -119,9 +119,9 @@ pub const METADATA_FULL_TIME: Duration = Duration::from_secs(30);
 /// How often a running upload checks whether the cluster is full.
 pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A quota with less room than this counts as nearly full. All files in such quotas are counted together.
-pub const SCARCE_ROOM: QuotaAmount = QuotaAmount { bytes: 1024 * MIB as u64, files: 1024 };
+pub const SCARCE_SPACE: QuotaAmount = QuotaAmount { bytes: 1024 * MIB as u64, files: 1024 };
 /// For how long a write waits for the cluster to report its room. After that, the write is accepted.
-pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Changed open files that are brought up to date at the same time.
 pub const UPDATED_FILES_MAX: usize = 16;
 

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use dfs_client::{Client, DownloadRequest, FileReader, FileRevision, Source};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
-use dfs_transport::world::Lane;
+use dfs_transport::world::Worker;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
@@ -19,7 +19,7 @@ pub struct PartSource {
     /// Delivers the unchanged parts. Without it, they are zero.
     pub base: Option<BaseReader>,
     /// The temporary file, and where it is read.
-    pub spill: Option<(Arc<File>, Lane)>,
+    pub spill: Option<(Arc<File>, Worker)>,
     /// Delivers what programs write after the parts.
     pub writes: Option<mpsc::Receiver<Bytes>>,
 }
@@ -89,9 +89,9 @@ impl PartSource {
             (Some(DirtyBytes::Memory(first, bytes)), ..) => {
                 Ok(bytes.slice((offset - first) as usize..).split_to(length))
             }
-            (Some(DirtyBytes::Spilled), _, Some((file, lane))) => {
+            (Some(DirtyBytes::Spilled), _, Some((file, worker))) => {
                 let mut bytes = vec![0; length];
-                lane.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
+                worker.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
             }
             (Some(DirtyBytes::Zero), ..) | (None, None, _) => Ok(vec![0; length].into()),
             (None, Some(base), _) => base.read(offset, length).await,

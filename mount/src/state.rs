@@ -3,16 +3,16 @@
 mod copy;
 mod draft;
 mod kernel_view;
-mod life;
+mod lifecycle;
 mod pending;
 mod plan;
 mod room;
 mod write_back;
 
 pub use copy::CopiedRange;
-pub use life::{Draft, DraftBase, DraftOrigin, Life, Naming, NewFile};
+pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{Author, PendingChanges};
-pub use room::{CreationRun, KnownRoom, RoomLedger, is_scarce};
+pub use room::{CreationRun, SpaceEstimate, SpaceLedger, is_scarce};
 pub use write_back::{OnFailure, StoreProgress};
 
 use crate::job::JobFlag;
@@ -45,7 +45,7 @@ pub struct InodeState {
     pub id: InodeId,
     /// False if the cluster has refused the id of this new file.
     is_id_reserved: bool,
-    pub life: Life,
+    pub lifecycle: Lifecycle,
     /// The stored attributes.
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
@@ -79,7 +79,7 @@ pub struct InodeState {
     /// Set while a job stores the changes in the background, or waits for its turn.
     pub store_job: JobFlag,
     /// Absent until the first write after each `open`.
-    pub room: Option<KnownRoom>,
+    pub room: Option<SpaceEstimate>,
     /// For a directory: tracks files that are created one after the other, so that their lookups can ask for the quota's room.
     pub creation: CreationRun,
     /// The offset after the bytes of the last stream that was stored.
@@ -104,11 +104,11 @@ pub struct InodeState {
 }
 
 impl InodeState {
-    pub fn new(id: InodeId, life: Life, attributes: FileAttributes, now: Instant) -> InodeState {
+    pub fn new(id: InodeId, lifecycle: Lifecycle, attributes: FileAttributes, now: Instant) -> InodeState {
         InodeState {
             id,
             is_id_reserved: true,
-            life,
+            lifecycle,
             attributes,
             extended: ExtendedAttributes::default(),
             pending: PendingChanges::default(),
@@ -144,26 +144,26 @@ impl InodeState {
 
     /// Returns the state of what a request from the time `asked` has found.
     pub fn found(entry: &ListEntry, asked: Instant) -> InodeState {
-        let (life, attributes) = match entry {
-            ListEntry::File(info) => (Life::Stored(FileRevision::new(info.clone())), info.attributes),
-            ListEntry::Directory(info) => (Life::Directory, info.attributes),
+        let (lifecycle, attributes) = match entry {
+            ListEntry::File(info) => (Lifecycle::Stored(FileRevision::new(info.clone())), info.attributes),
+            ListEntry::Directory(info) => (Lifecycle::Directory, info.attributes),
         };
-        let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), life, attributes, asked) };
+        let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), lifecycle, attributes, asked) };
         state.kernel.may_have_older_pages = true;
         state.handle_found(Some(entry), asked);
         state
     }
 
     pub fn is_directory(&self) -> bool {
-        matches!(self.life, Life::Directory)
+        matches!(self.lifecycle, Lifecycle::Directory)
     }
 
     pub fn file(&self) -> Option<&Arc<FileRevision>> {
-        self.life.content()
+        self.lifecycle.content()
     }
 
     pub fn has_changes(&self) -> bool {
-        self.life.is_local() || self.has_new_bytes()
+        self.lifecycle.is_local() || self.has_new_bytes()
     }
 
     fn has_new_bytes(&self) -> bool {
@@ -220,13 +220,13 @@ impl InodeState {
     /// Returns true if `stat` must ask the cluster.
     pub fn needs_refresh(&self, now: Instant) -> bool {
         let is_removed = self.is_directory() && self.links == 0;
-        let is_private = !self.life.is_shared() && self.has_changes();
+        let is_private = !self.lifecycle.is_shared() && self.has_changes();
         self.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME) && !is_private && !is_removed
     }
 
     /// Returns true if this file is known to be outdated, or may be since a lock was granted.
     pub fn is_expired(&self) -> bool {
-        self.refreshed.is_none() && !self.is_directory() && self.life.is_shared()
+        self.refreshed.is_none() && !self.is_directory() && self.lifecycle.is_shared()
     }
 
     /// Returns true if the cached state may have become outdated after `time`, for example through the grant of a lock.
@@ -236,7 +236,7 @@ impl InodeState {
 
     /// Records whether the name of a new file is taken in the cluster, according to a request that was sent at `asked`.
     pub fn handle_name_checked(&mut self, is_taken: bool, asked: Instant) {
-        if matches!(self.life, Life::New(_)) && asked >= self.known_since {
+        if matches!(self.lifecycle, Lifecycle::New(_)) && asked >= self.known_since {
             self.pending.is_behind |= is_taken;
             self.refreshed = self.unless_before_lock(asked);
         }
@@ -245,7 +245,7 @@ impl InodeState {
     /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
     pub fn is_confirmed(&self, now: Instant) -> bool {
         let is_recent = self.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.life.is_local() || is_recent && self.confirmed > self.doubted_until
+        self.lifecycle.is_local() || is_recent && self.confirmed > self.doubted_until
     }
 
     /// Makes `open` ask the cluster, until a lookup after this time.
@@ -279,7 +279,7 @@ impl InodeState {
     /// Handles what a request from the time `asked` has found of this inode. Any other revision replaces the known one, also
     /// an older one after a recovery of the cluster.
     pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant) -> Validity {
-        let is_about_this_file = match self.life.naming() {
+        let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => true,
             Naming::Pending(_) => false,
             // A commit that was reported as failed may have stored it.
@@ -312,7 +312,7 @@ impl InodeState {
 
     /// Takes over what a reply allows. A directory never leaves a bucket with versioning.
     pub fn handle_rules(&mut self, found: &FoundEntry) {
-        let stays_sealed = self.is_sealed && (self.is_directory() || self.life.is_versioned());
+        let stays_sealed = self.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
         (self.rights, self.is_sealed) = (found.rights, found.is_sealed || stays_sealed);
         self.is_read_only = *found.is_read_only;
     }
@@ -371,7 +371,7 @@ impl InodeState {
     /// Sets the stored content, which the kernel has not cached.
     pub fn set_content(&mut self, content: Arc<FileRevision>) {
         self.newest = self.newest.max(self.file().map(|known| known.info.commit));
-        self.life.handle_content(content);
+        self.lifecycle.handle_content(content);
         self.generation += 1;
     }
 
@@ -406,13 +406,13 @@ impl InodeState {
             .file()
             .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
         {
-            self.life.handle_content(FileRevision::new(info));
+            self.lifecycle.handle_content(FileRevision::new(info));
         }
     }
 
     /// Handles the removal of a name by this mount, whose reply does not describe the inode.
     pub fn handle_unlinked(&mut self, now: Instant) {
-        self.life.handle_unlinked();
+        self.lifecycle.handle_unlinked();
         self.removals += u64::from(self.is_directory());
         self.implied_name = None;
         self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
@@ -448,7 +448,7 @@ impl InodeState {
     /// Frees the memory of the list of extents. The next read requests it again.
     pub fn forget_extents(&mut self) {
         if let Some(file) = self.file() {
-            self.life.handle_content(FileRevision::new(file.info.clone()));
+            self.lifecycle.handle_content(FileRevision::new(file.info.clone()));
         }
     }
 }

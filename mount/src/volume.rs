@@ -43,7 +43,7 @@ use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
 use crate::past_id::PastIds;
 use crate::position::RecentPositions;
-use crate::state::{Naming, RoomLedger};
+use crate::state::{Naming, SpaceLedger};
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
@@ -51,7 +51,7 @@ use dfs_core::id::History;
 use dfs_core::task::TaskName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileOwner, FoundEntry, ListEntry};
-use dfs_transport::world::Lane;
+use dfs_transport::world::Worker;
 use futures_util::stream::FuturesUnordered;
 use handle::HandleTable;
 use merge::MergeQueue;
@@ -89,11 +89,11 @@ pub struct Volume {
     /// The ids for the next new files, and the history of the metadata in which they were reserved.
     reserved: tokio::sync::Mutex<Option<ReservedInodes>>,
     /// Reads and writes the temporary files, in order.
-    spill_lane: Lane,
+    spill_worker: Worker,
     memory: MemoryLimits,
     failed: Mutex<FailedStores>,
     known_space: Mutex<KnownSpace>,
-    room: Arc<RoomLedger>,
+    room: Arc<SpaceLedger>,
     merges: Mutex<MergeQueue>,
     /// If true, files can no longer be changed.
     is_stopping: AtomicBool,
@@ -163,7 +163,7 @@ impl Volume {
             known_space: Mutex::default(),
             room: Arc::default(),
             is_stopping: false.into(),
-            spill_lane: world.scope.lane(TaskName::Spill),
+            spill_worker: world.scope.worker(TaskName::Spill),
             memory: MemoryLimits {
                 dirty: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
                 streams: Arc::new(Semaphore::new(STREAM_CHUNKS_MAX)),
@@ -202,7 +202,7 @@ impl Volume {
     /// Returns the changed files, except those that nobody can open again.
     fn unstored_files(&self) -> Vec<Arc<Inode>> {
         let mut files = self.changed_files();
-        files.retain(|inode| inode.state.lock().life.naming() != Naming::Absent);
+        files.retain(|inode| inode.state.lock().lifecycle.naming() != Naming::Absent);
         files
     }
 

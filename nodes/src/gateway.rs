@@ -5,7 +5,7 @@ mod server_actor;
 use crate::settings::{GatewaySettings, SettingsError};
 use dfs_core::task::TaskName;
 use dfs_gateway::{DescribeActors, Gateway, MetricsServer, TlsCertificate, TlsError};
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_supervision::supervisor::{Child, GaveUp, Intensity, Strategy, Supervisor, Tree, TreeStatus};
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::world::World;
@@ -125,7 +125,7 @@ impl GatewayNode {
 
 fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child {
     let world = world.clone();
-    Child::new(&format!("S3Server-{number}"), &Seat::new(), move |scope| {
+    Child::new(&format!("S3Server-{number}"), &ActorSlot::new(), move |scope| {
         (ServerActor { world: world.with_scope(scope), number }, arguments.clone())
     })
 }

@@ -117,11 +117,11 @@ impl NodeParts {
                 family.add(&labels, bytes);
             }
         }
-        let lanes = match &self.role {
+        let workers = match &self.role {
             RoleParts::Metadata(namespace) => namespace.raft.queues(),
             RoleParts::Storage(heartbeat, _) => heartbeat.node.store.queues(),
         };
-        let queues = self.meter.queues().into_iter().chain(lanes);
+        let queues = self.meter.queues().into_iter().chain(workers);
         metrics.labelled(
             Gauge,
             "dfs_queue_length",

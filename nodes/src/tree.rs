@@ -10,14 +10,14 @@ use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
 use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotScheduler};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
-use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
+use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSlot, RenderMetrics};
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
 use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
 use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
 use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::storage::replicator::ReplicatorActor;
 use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
 use dfs_transport::world::Scope;
 use ractor::Actor;
@@ -48,21 +48,21 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 9. `RenewalActor`, if the cluster signs certificates;
 /// 10. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
-    let raft_seat = Seat::<RaftMessage>::new();
-    let namespace_seat = Seat::<NamespaceMessage>::new();
+    let raft_slot = ActorSlot::<RaftMessage>::new();
+    let namespace_slot = ActorSlot::<NamespaceMessage>::new();
     let routes = {
-        let raft = raft_seat.clone();
+        let raft = raft_slot.clone();
         let watcher = namespace.watcher.0.clone();
-        let namespace = namespace_seat.clone();
+        let namespace = namespace_slot.clone();
         move || vec![raft_actor::route(&raft), node_watcher::route(&watcher), namespace::route(&namespace)]
     };
 
     vec![
-        child("RaftActor", &raft_seat, namespace, |shared, scope| {
+        child("RaftActor", &raft_slot, namespace, |shared, scope| {
             let NamespaceServer { raft, endpoint, revocations, keys, .. } = shared;
             (RaftActor, RaftArguments { scope, raft, endpoint, revocations, keys })
         }),
-        child("RepairScheduler", &namespace.repair.seat, namespace, |shared, scope| {
+        child("RepairScheduler", &namespace.repair.slot, namespace, |shared, scope| {
             let NamespaceServer { raft, repair: handle, events, .. } = shared;
             (RepairScheduler, RepairArguments { scope, raft, handle, events })
         }),
@@ -74,19 +74,19 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
                 WatcherArguments { scope, handle, raft, repair, endpoint, keys, backups, freed, events, entropy };
             (NodeWatcher, arguments)
         }),
-        child("SessionWatcher", &namespace.sessions.seat, namespace, |shared, scope| {
+        child("SessionWatcher", &namespace.sessions.slot, namespace, |shared, scope| {
             let NamespaceServer { raft, sessions: handle, events, .. } = shared;
             (SessionWatcher, SessionArguments { scope, raft, handle, events })
         }),
-        child("NamespaceActor", &namespace_seat, namespace, |shared, scope| {
+        child("NamespaceActor", &namespace_slot, namespace, |shared, scope| {
             (NamespaceActor, NamespaceServer { scope, ..shared })
         }),
         listener(parts, routes),
-        child("LifecycleActor", &Seat::new(), namespace, |shared, scope| {
+        child("LifecycleActor", &ActorSlot::new(), namespace, |shared, scope| {
             let wall_clock = shared.endpoint.world().wall_clock.clone();
             (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, wall_clock })
         }),
-        child("SnapshotScheduler", &Seat::new(), namespace, |shared, scope| {
+        child("SnapshotScheduler", &ActorSlot::new(), namespace, |shared, scope| {
             let wall_clock = shared.endpoint.world().wall_clock.clone();
             (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft, wall_clock })
         }),
@@ -104,23 +104,23 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
 /// 7. `RenewalActor`, if the cluster signs certificates;
 /// 8. `MetricsActor`, if the Prometheus endpoint is on.
 fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
-    let store_seat = Seat::<ChunkStoreMessage>::new();
+    let store_slot = ActorSlot::<ChunkStoreMessage>::new();
     let node = &heartbeat.node;
     let meter = parts.meter.clone();
     let routes = {
-        let store = store_seat.clone();
+        let store = store_slot.clone();
         move || chunk_store_actor::routes(&store)
     };
 
     vec![
-        child("ReplicatorActor", &node.replicator.seat, node, |node, scope| (ReplicatorActor, node.with_scope(scope))),
-        child("ChunkStoreActor", &store_seat, node, move |node, scope| {
+        child("ReplicatorActor", &node.replicator.slot, node, |node, scope| (ReplicatorActor, node.with_scope(scope))),
+        child("ChunkStoreActor", &store_slot, node, move |node, scope| {
             (ChunkStoreActor(meter.clone()), node.with_scope(scope))
         }),
-        child("BackupActor", &backups.handle.seat, backups, |shared, scope| {
+        child("BackupActor", &backups.handle.slot, backups, |shared, scope| {
             (BackupActor, BackupArguments { scope, ..shared })
         }),
-        child("ScrubActor", &heartbeat.scrub.seat, heartbeat, |shared, scope| {
+        child("ScrubActor", &heartbeat.scrub.slot, heartbeat, |shared, scope| {
             let HeartbeatArguments { scrub: handle, node, endpoint, seeds, .. } = shared;
             (ScrubActor, ScrubArguments { handle, node: node.with_scope(scope), endpoint, seeds })
         }),
@@ -134,23 +134,23 @@ fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &Bac
 /// Describes an actor. At each start, `make` creates it from a clone of `shared` and from its new scope.
 fn child<A: Actor, S: Clone + Send + Sync + 'static>(
     name: &'static str,
-    seat: &Seat<A::Msg>,
+    slot: &ActorSlot<A::Msg>,
     shared: &S,
     make: impl Fn(S, Scope) -> (A, A::Arguments) + Send + Sync + 'static,
 ) -> Child {
     let shared = shared.clone();
-    Child::new(name, seat, move |scope| make(shared.clone(), scope))
+    Child::new(name, slot, move |scope| make(shared.clone(), scope))
 }
 
 fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Sync + 'static) -> Child {
-    let (parts, seat) = (parts.clone(), Seat::<ListenerMessage>::new());
-    let own_seat = seat.clone();
-    Child::new("ListenerActor", &seat, move |scope| {
+    let (parts, slot) = (parts.clone(), ActorSlot::<ListenerMessage>::new());
+    let own_slot = slot.clone();
+    Child::new("ListenerActor", &slot, move |scope| {
         let described = parts.clone();
         let arguments = ListenerArguments {
             scope,
             endpoint: parts.endpoint.clone(),
-            seat: own_seat.clone(),
+            slot: own_slot.clone(),
             routes: routes(),
             describe: Arc::new(move || described.describe()),
             gate: parts.gate.clone(),
@@ -164,7 +164,7 @@ fn renewal(parts: &NodeParts) -> Option<Child> {
     let raft = if let RoleParts::Metadata(namespace) = &parts.role { Some(namespace.raft.clone()) } else { None };
     let renewer = parts.renewer.clone()?;
 
-    Some(child("RenewalActor", &Seat::new(), &parts.endpoint, move |endpoint, scope| {
+    Some(child("RenewalActor", &ActorSlot::new(), &parts.endpoint, move |endpoint, scope| {
         (RenewalActor, RenewalArguments { scope, endpoint, renewer: renewer.clone(), raft: raft.clone() })
     }))
 }
@@ -181,7 +181,7 @@ fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
         Box::pin(async move { parts.metrics().await })
     });
 
-    Some(child("MetricsActor", &MetricsSeat::new(), &listener, move |listener, scope| {
+    Some(child("MetricsActor", &MetricsSlot::new(), &listener, move |listener, scope| {
         (MetricsActor, MetricsArguments { scope, listener, render: render.clone(), targets: targets.clone() })
     }))
 }

@@ -3,7 +3,7 @@
 pub(crate) mod final_checks;
 pub(crate) mod history;
 pub(crate) mod invariant;
-pub(crate) mod keepers;
 pub(crate) mod linearizability;
 pub(crate) mod oracle;
+pub(crate) mod references;
 pub(crate) mod verdict;

@@ -107,10 +107,13 @@ impl Cluster {
         knowing: &[&[u64]],
     ) -> Result<(Cluster, Vec<User>), AnyError> {
         let mut office = world.add_machine(&format!("{}authority", shape.site));
-        let life = office.boot();
-        let authority =
-            if shape.has_root { Authority::create_root(&life.world)? } else { Authority::create(&life.world)? };
-        let now = life.world.wall_clock.now();
+        let random_run = office.boot();
+        let authority = if shape.has_root {
+            Authority::create_root(&random_run.world)?
+        } else {
+            Authority::create(&random_run.world)?
+        };
+        let now = random_run.world.wall_clock.now();
         let client_keys = RefCell::new(Vec::new());
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;

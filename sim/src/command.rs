@@ -10,7 +10,7 @@ mod replay;
 pub(crate) mod report;
 mod run;
 pub(crate) mod runner;
-mod stories;
+mod scenarios;
 mod sweep;
 pub mod sweeper;
 
@@ -47,14 +47,15 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one seed and check all promises
+    /// Run one seed and check all guarantees
     Run(run::RunArgs),
     /// Run one seed again and show its events
     Replay(replay::ReplayArgs),
     /// Run many seeds, each in its own process
     Sweep(sweep::SweepArgs),
-    /// Run every story once
-    Stories(stories::StoriesArgs),
+    /// Run every scenario once
+    #[command(alias = "stories")]
+    Scenarios(scenarios::ScenariosArgs),
     /// List scenarios, faults and invariants
     List(list::ListArgs),
 }
@@ -66,7 +67,7 @@ impl CommandLine {
             Command::Run(run) => (run.scenario(), run.hours()),
             Command::Replay(replay) => (replay.scenario(), replay.hours()),
             Command::Sweep(sweep) => (sweep.scenario(), sweep.hours()),
-            Command::Stories(_) | Command::List(_) => return Ok(line),
+            Command::Scenarios(_) | Command::List(_) => return Ok(line),
         };
         if hours.is_some() && !scenario.accepts_hours() {
             let why = format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
@@ -85,7 +86,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64), 
         Ok(CommandLine { command: Command::Run(arguments) }) => arguments.run(seed_thread),
         Ok(CommandLine { command: Command::Replay(arguments) }) => arguments.run(seed_thread),
         Ok(CommandLine { command: Command::Sweep(arguments) }) => arguments.run(),
-        Ok(CommandLine { command: Command::Stories(arguments) }) => arguments.run(),
+        Ok(CommandLine { command: Command::Scenarios(arguments) }) => arguments.run(),
         Ok(CommandLine { command: Command::List(arguments) }) => arguments.run(),
         Err(error) => {
             // Help and version are not failures, and go to standard output.
@@ -128,16 +129,16 @@ mod tests {
     fn documented_commands_are_valid() {
         for line in [
             "dfs-sim run",
-            "dfs-sim run life --seed 1",
+            "dfs-sim run random --seed 1",
             "dfs-sim run idle --hours 2",
-            "dfs-sim run --scenario life --seed 1 --hours 2 --trace out --json --log info",
+            "dfs-sim run --scenario random --seed 1 --hours 2 --trace out --json --log info",
             "dfs-sim replay --seed 7",
-            "dfs-sim replay --seed 7 --scenario life --until 90s --only storage-1,12:3 --packets --trace out --build x",
+            "dfs-sim replay --seed 7 --scenario random --until 90s --only storage-1,12:3 --packets --trace out --build x",
             "dfs-sim sweep --seeds 0..500",
-            "dfs-sim sweep --seeds 5..=9 --scenario life --jobs 2 --log log --twice 20 --json",
+            "dfs-sim sweep --seeds 5..=9 --scenario random --jobs 2 --log log --twice 20 --json",
             "dfs-sim sweep --minutes 30",
             "dfs-sim sweep --seeds 100.. --minutes 0.5",
-            "dfs-sim stories --seed 7 --jobs 2",
+            "dfs-sim scenarios --seed 7 --jobs 2",
             "dfs-sim list --json",
         ] {
             parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -151,7 +152,7 @@ mod tests {
             ("dfs-sim run --seed=-1", "invalid digit"),
             ("dfs-sim run --seed", "a value is required"),
             ("dfs-sim run nonsense", "there are: life, machines, idle, "),
-            ("dfs-sim run life --scenario life", "cannot be used with"),
+            ("dfs-sim run random --scenario random", "cannot be used with"),
             ("dfs-sim run --hours 0", "is not a number of hours"),
             ("dfs-sim run --hours many", "is not a number of hours"),
             ("dfs-sim run files --hours 2", "--hours cannot be used with files"),

@@ -5,20 +5,20 @@ pub(crate) mod erasure;
 mod failing;
 mod idle;
 mod leak;
-pub(crate) mod life;
 pub(crate) mod machines;
 pub(crate) mod mirrors;
+pub(crate) mod random_run;
 mod reports;
+pub mod scripted;
 mod seams;
 pub(crate) mod stage;
-pub mod story;
 pub(crate) mod swarm;
 
 pub use failing::Failing;
 pub use leak::Leak;
 
 use crate::check::verdict::{Failure, Verdict};
-use crate::scenario::story::Story;
+use crate::scenario::scripted::ScriptedScenario;
 use crate::world::network::Link;
 use crate::world::{SimWorld, WorldSettings};
 
@@ -26,7 +26,7 @@ use crate::world::{SimWorld, WorldSettings};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// Random users work on a random cluster with random faults.
-    Life,
+    RandomRun,
     /// Machines join, change their disks and leave, with power cuts at any step.
     Machines,
     /// A cluster without user operations.
@@ -43,8 +43,8 @@ pub enum Scenario {
     MirrorLostBase,
     /// Erasure coding is turned on and off, with faults.
     Erasure,
-    /// The story (scripted test) with this name.
-    Story(&'static str),
+    /// The scenario (scripted test) with this name.
+    Scripted(&'static str),
     /// A client reports copies of chunks that cannot exist. The metadata nodes must refuse these reports.
     Reports,
     /// Nodes that call each other over a bad network: tests the transport alone.
@@ -64,15 +64,15 @@ pub struct UnknownScenario(String);
 
 impl Scenario {
     /// The scenario that runs if the command line names none.
-    pub const DEFAULT: Scenario = Scenario::Life;
+    pub const DEFAULT: Scenario = Scenario::RandomRun;
 
     /// Returns all scenarios that `dfs-sim list` shows.
     #[must_use]
     pub fn all() -> Vec<Scenario> {
-        let stories = Story::all().into_iter().map(|story| Scenario::Story(story.name()));
+        let scenarios = ScriptedScenario::all().into_iter().map(|scripted| Scenario::Scripted(scripted.name()));
         let last = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
         let first = [
-            Scenario::Life,
+            Scenario::RandomRun,
             Scenario::Machines,
             Scenario::Idle,
             Scenario::Mirrors,
@@ -82,14 +82,14 @@ impl Scenario {
             Scenario::MirrorLostBase,
             Scenario::Erasure,
         ];
-        first.into_iter().chain(stories).chain(last).collect()
+        first.into_iter().chain(scenarios).chain(last).collect()
     }
 
     /// Returns the name that selects this scenario on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Scenario::Life => "life",
+            Scenario::RandomRun => "random",
             Scenario::Machines => "machines",
             Scenario::Idle => "idle",
             Scenario::Mirrors => "mirrors",
@@ -98,7 +98,7 @@ impl Scenario {
             Scenario::MirrorHeldSnapshots => "mirror-held-snapshots",
             Scenario::MirrorLostBase => "mirror-lost-base",
             Scenario::Erasure => "erasure",
-            Scenario::Story(name) => name,
+            Scenario::Scripted(name) => name,
             Scenario::Reports => "reports",
             Scenario::Calls => "calls",
             Scenario::Seams => "seams",
@@ -111,7 +111,7 @@ impl Scenario {
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
-            Scenario::Life => "A random cluster with random users and faults keeps every promise.",
+            Scenario::RandomRun => "A random cluster with random users and faults keeps every promise.",
             Scenario::Machines => {
                 "Machines join, change disks and leave through power cuts, and give up no needed disk."
             }
@@ -126,7 +126,7 @@ impl Scenario {
             Scenario::Erasure => {
                 "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
             }
-            Scenario::Story(name) => Story::named(name).map_or("", |story| story.sentence()),
+            Scenario::Scripted(name) => ScriptedScenario::named(name).map_or("", |scripted| scripted.sentence()),
             Scenario::Reports => "Metadata refuses reports of copies that cannot exist.",
             Scenario::Calls => "Nodes call each other over a bad network while some of them crash.",
             Scenario::Seams => "Machines use every simulated part and every source of randomness, and lose power.",
@@ -138,7 +138,7 @@ impl Scenario {
     /// True if the option `--hours` sets the duration of this scenario.
     #[must_use]
     pub fn accepts_hours(self) -> bool {
-        matches!(self, Scenario::Life | Scenario::Idle)
+        matches!(self, Scenario::RandomRun | Scenario::Idle)
     }
 
     /// Finds the scenario with this name, even if `dfs-sim list` does not show it.
@@ -156,7 +156,7 @@ impl Scenario {
     #[must_use]
     pub fn world(self) -> WorldSettings {
         match self {
-            Scenario::Life | Scenario::Machines | Scenario::Story(_) | Scenario::Calls | Scenario::Seams => {
+            Scenario::RandomRun | Scenario::Machines | Scenario::Scripted(_) | Scenario::Calls | Scenario::Seams => {
                 WorldSettings { link: Link::lossy(), ..WorldSettings::default() }
             }
             Scenario::Idle
@@ -175,10 +175,10 @@ impl Scenario {
     /// Runs the scenario.
     ///
     /// # Errors
-    /// A promise of the system does not hold.
+    /// A guarantee of the system does not hold.
     pub async fn play(self, world: &mut SimWorld) -> Verdict {
         match self {
-            Scenario::Life => crate::scenario::life::play(world).await,
+            Scenario::RandomRun => crate::scenario::random_run::play(world).await,
             Scenario::Machines => crate::scenario::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
             Scenario::Mirrors => crate::scenario::mirrors::play(world).await,
@@ -187,8 +187,8 @@ impl Scenario {
             Scenario::MirrorHeldSnapshots => crate::scenario::mirrors::held_snapshots::play(world).await,
             Scenario::MirrorLostBase => crate::scenario::mirrors::lost_base::play(world).await,
             Scenario::Erasure => crate::scenario::erasure::play(world).await,
-            Scenario::Story(name) => match Story::named(name) {
-                Some(story) => story.play(world).await,
+            Scenario::Scripted(name) => match ScriptedScenario::named(name) {
+                Some(scripted) => scripted.play(world).await,
                 None => Err(UnknownScenario(name.to_owned()).into()),
             },
             Scenario::Reports => reports::play(world).await,
@@ -200,7 +200,7 @@ impl Scenario {
     }
 }
 
-/// Name of the promise that no task is left once every node and user has ended.
+/// Name of the guarantee that no task is left once every node and user has ended.
 pub const NO_TASK_IS_LEFT: &str = "no-task-is-left";
 
 pub(crate) fn alive_tasks() -> usize {

@@ -393,10 +393,10 @@ mod tests {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
-        let (lane, count) = (booted.world.scope.lane(dfs_core::task::TaskName::ChunkWrites), worked.clone());
+        let (worker, count) = (booted.world.scope.worker(dfs_core::task::TaskName::ChunkWrites), worked.clone());
         one.pause();
         assert!(one.is_paused() && !other.is_paused());
-        lane.post(move || count.fetch_add(1, Ordering::Relaxed), |_| {});
+        worker.post(move || count.fetch_add(1, Ordering::Relaxed), |_| {});
         for _ in 0..3 {
             let destination = one.socket_address(9);
             let packet = Transmit { destination, ecn: None, contents: b"packet", segment_size: None, src_ip: None };

@@ -52,9 +52,11 @@ fn a_successful_run_prints_one_page() {
 }
 
 #[test]
-fn stories_can_be_skipped() {
-    let names =
-        dfs_sim::scenario::story::Story::all().iter().map(dfs_sim::scenario::story::Story::name).collect::<Vec<_>>();
+fn scenarios_can_be_skipped() {
+    let names = dfs_sim::scenario::scripted::ScriptedScenario::all()
+        .iter()
+        .map(dfs_sim::scenario::scripted::ScriptedScenario::name)
+        .collect::<Vec<_>>();
     let others: Vec<&str> = names.into_iter().filter(|name| *name != "listing").collect();
     assert_eq!(run(&format!("stories --skip {}", others.join(" "))).stdout, "1 of 1 stories succeeded\n");
     assert_eq!(run("stories --skip no-such-story").code, Some(2));
@@ -271,5 +273,5 @@ fn the_list_has_no_scenarios_that_test_the_simulator() {
     assert!(listed.stdout.contains("  A random cluster with random users"), "{}", listed.stdout);
     assert!(!listed.stdout.contains("fail-") && !listed.stdout.contains("leak-"));
     let json = run("list --json").json();
-    assert!(json["scenarios"]["life"].is_string() && json["faults"].is_object() && json["invariants"].is_object());
+    assert!(json["scenarios"]["random"].is_string() && json["faults"].is_object() && json["invariants"].is_object());
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 #[test]
 fn a_build_without_the_simulator_says_why() {
-    let output = Command::new(env!("CARGO_BIN_EXE_dfs-sim")).arg("stories").output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_dfs-sim")).arg("scenarios").output().unwrap();
     let reason = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && reason.contains("x86-64"), "{reason}");
     // The test harness would hide `eprintln!`.

@@ -2,5 +2,5 @@
 //!
 //! Every server of this project uses the same [`supervisor`]. This crate contains no actor of any particular server.
 
-pub mod seat;
+pub mod slot;
 pub mod supervisor;

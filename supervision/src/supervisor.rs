@@ -10,7 +10,7 @@
 //! Each child is the owner of a [`Scope`], and fails when one of its background tasks does. Its log lines contain its
 //! name.
 //!
-//! ractor itself has no restart strategies. Other code finds the children through [`Seat`]s, not through ractor's
+//! ractor itself has no restart strategies. Other code finds the children through [`ActorSlot`]s, not through ractor's
 //! global registry.
 
 mod actor;
@@ -23,7 +23,7 @@ pub use child::Child;
 pub use dfs_transport::world::Intensity;
 pub use status::TreeStatus;
 
-use crate::seat::Seat;
+use crate::slot::ActorSlot;
 use actor::{SupervisorActor, SupervisorMessage, SupervisorState};
 use dfs_transport::world::{Scope, TaskFailure};
 use named::Named;
@@ -92,7 +92,7 @@ pub enum GaveUp {
 ///
 /// The supervisor applies the changes in order, soon after the calls return. They have no effect while it does not run.
 #[derive(Clone, Debug, Default)]
-pub struct DynamicChildren(Seat<SupervisorMessage>);
+pub struct DynamicChildren(ActorSlot<SupervisorMessage>);
 
 impl DynamicChildren {
     /// Starts `child` as the last child of the tree. It replaces a child with the same name.
@@ -138,7 +138,7 @@ impl Supervisor {
     ) -> Result<Supervisor, GaveUp> {
         let (report, ended) = watch::channel(None);
         let state = SupervisorState::new(tree, scope.clone(), report, status);
-        let supervisor = Named::new(SupervisorActor { seat: dynamic.0.clone() }, "supervisor", scope.clone());
+        let supervisor = Named::new(SupervisorActor { slot: dynamic.0.clone() }, "supervisor", scope.clone());
 
         #[allow(clippy::disallowed_methods, reason = "only the supervisor spawns actors")]
         let (actor, _) = Actor::spawn(None, supervisor, state).await.map_err(|error| {

@@ -13,7 +13,7 @@ fn result(child: Child) -> CommandResult {
     finish(child, 6 * TIMEOUT).into()
 }
 
-/// Tests promise A100 (`docs/PROMISES.md`).
+/// Tests promise A100 (`docs/GUARANTEES.md`).
 #[test]
 fn a_fault_is_measured_but_never_takes_a_last_copy() {
     let cluster = Cluster::start(1, 4);
@@ -34,7 +34,7 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
     assert_eq!(cluster.get("single/a"), b"content");
 }
 
-/// Tests promise A100 (`docs/PROMISES.md`).
+/// Tests promise A100 (`docs/GUARANTEES.md`).
 #[test]
 fn a_loss_is_reported_and_an_interruption_undoes_the_fault() {
     let cluster = Cluster::start(1, 3);

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 
-/// Tests promise A57 (`docs/PROMISES.md`).
+/// Tests promise A57 (`docs/GUARANTEES.md`).
 #[test]
 fn two_processes_cannot_use_one_data_directory() {
     let cluster = Cluster::shared();
@@ -38,7 +38,7 @@ fn an_empty_data_directory_is_refused_unless_the_node_is_new() {
     }
 }
 
-/// Tests promise A54 (`docs/PROMISES.md`). A storage node is killed while files are uploaded.
+/// Tests promise A54 (`docs/GUARANTEES.md`). A storage node is killed while files are uploaded.
 #[test]
 fn acknowledged_files_survive_a_killed_storage_node() {
     let cluster = Cluster::start(1, 1);

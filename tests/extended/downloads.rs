@@ -133,7 +133,7 @@ fn many_small_files_are_downloaded_correctly() {
     assert!(one(&["--no-resume"]).contains("downloaded"));
 }
 
-/// Tests promise A83 (`docs/PROMISES.md`). The clients stand still for longer than their timeouts, as on a laptop that
+/// Tests promise A83 (`docs/GUARANTEES.md`). The clients stand still for longer than their timeouts, as on a laptop that
 /// sleeps.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]

@@ -18,7 +18,7 @@ use dfs_transport::exchange::CallError;
 use dfs_transport::peers::ConnectionClass;
 use std::os::unix::fs::MetadataExt;
 
-/// Tests promises A23 and A24 (`docs/PROMISES.md`). With replication 3 and one node down, an upload succeeds. With two
+/// Tests promises A23 and A24 (`docs/GUARANTEES.md`). With replication 3 and one node down, an upload succeeds. With two
 /// nodes down, uploads are refused and create no file. When the nodes return, they get the missing copies.
 #[test]
 fn success_is_never_reported_below_the_write_quorum() {
@@ -43,7 +43,7 @@ fn success_is_never_reported_below_the_write_quorum() {
     assert!(cluster.get("healed") == content);
 }
 
-/// Tests promises A17, A18 and A19 (`docs/PROMISES.md`). The storage node keeps the first complete data of a chunk and
+/// Tests promises A17, A18 and A19 (`docs/GUARANTEES.md`). The storage node keeps the first complete data of a chunk and
 /// refuses different data.
 #[tokio::test]
 async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
@@ -77,7 +77,7 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     assert_eq!(writer.held(0).await.map(|held| held.checksum), Some(written.checksum));
 }
 
-/// Tests promise A79 (`docs/PROMISES.md`). A client changes what the metadata leader has signed for it: it guesses the id
+/// Tests promise A79 (`docs/GUARANTEES.md`). A client changes what the metadata leader has signed for it: it guesses the id
 /// of another file, names another address as a replica, or uses the token of another client.
 #[tokio::test]
 async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
@@ -113,7 +113,7 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     assert_eq!(wrong_group, Err(CallError::Refused(Refusal::Malformed)));
 }
 
-/// Tests promise A80 (`docs/PROMISES.md`). A client announces large chunks and never sends them.
+/// Tests promise A80 (`docs/GUARANTEES.md`). A client announces large chunks and never sends them.
 #[tokio::test]
 async fn unfinished_chunks_take_no_disk_space() {
     const CHUNKS: u32 = 8;
@@ -146,7 +146,7 @@ async fn unfinished_chunks_take_no_disk_space() {
     wait_until("the space is free again", || used() <= u64::from(CHUNK_BYTES_MAX));
 }
 
-/// Tests promise A59 (`docs/PROMISES.md`). Clients cannot send the requests that are reserved for storage nodes.
+/// Tests promise A59 (`docs/GUARANTEES.md`). Clients cannot send the requests that are reserved for storage nodes.
 #[tokio::test]
 async fn a_client_cannot_act_as_a_storage_node() {
     let cluster = Cluster::shared();
@@ -161,7 +161,7 @@ async fn a_client_cannot_act_as_a_storage_node() {
     assert!(matches!(answer, Err(CallError::Refused(Refusal::NotPermitted))), "{answer:?}");
 }
 
-/// Tests promise A79 (`docs/PROMISES.md`). Somebody has stolen the certificate of a storage node, and sends chunks to
+/// Tests promise A79 (`docs/GUARANTEES.md`). Somebody has stolen the certificate of a storage node, and sends chunks to
 /// another node.
 #[tokio::test]
 async fn a_stolen_storage_node_cannot_write_to_others() {

@@ -7,7 +7,7 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests promise A6 (`docs/PROMISES.md`). A download that began before the overwrite returns the old content. A later
+/// Tests promise A6 (`docs/GUARANTEES.md`). A download that began before the overwrite returns the old content. A later
 /// one returns the new content.
 #[test]
 fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
@@ -36,7 +36,7 @@ fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
     assert!(begun == old, "{} bytes were read of {}: {}", begun.len(), old.len(), ended.stderr);
 }
 
-/// Tests promise A6 (`docs/PROMISES.md`). Two uploads overwrite the same version of a file at the same time.
+/// Tests promise A6 (`docs/GUARANTEES.md`). Two uploads overwrite the same version of a file at the same time.
 #[test]
 fn of_two_simultaneous_overwrites_the_last_one_wins() {
     let cluster = Cluster::start(1, 1);

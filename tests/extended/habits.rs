@@ -108,7 +108,7 @@ fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
     );
 }
 
-/// Tests promises A4 and A10 (`docs/PROMISES.md`).
+/// Tests promises A4 and A10 (`docs/GUARANTEES.md`).
 #[test]
 fn a_name_means_that_file_or_directory_and_only_a_prefix_matches_text() {
     User::new().run(

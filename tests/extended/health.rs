@@ -52,7 +52,7 @@ fn all_have_three_copies(cluster: &Cluster, name: &str) -> bool {
     copies(cluster, name).iter().all(|(holders, _)| holders.len() == 3)
 }
 
-/// Tests promise A36 (`docs/PROMISES.md`).
+/// Tests promise A36 (`docs/GUARANTEES.md`).
 #[test]
 fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let cluster = Cluster::start(1, 2);
@@ -95,7 +95,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     assert!(took_ms >= 900, "suspect for only {took_ms} ms instead of two seconds, with checks once a second");
 }
 
-/// Tests promise A37 (`docs/PROMISES.md`). If a storage node keeps sending heartbeats, a new leader never considers it
+/// Tests promise A37 (`docs/GUARANTEES.md`). If a storage node keeps sending heartbeats, a new leader never considers it
 /// dead, and files stay readable.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -122,7 +122,7 @@ fn storage_nodes_stay_alive_when_the_metadata_leader_is_killed() {
     assert!(all_have_three_copies(&cluster, "file"));
 }
 
-/// Tests promise A38 (`docs/PROMISES.md`). All metadata nodes are down for longer than it takes to declare a storage
+/// Tests promise A38 (`docs/GUARANTEES.md`). All metadata nodes are down for longer than it takes to declare a storage
 /// node dead.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -160,7 +160,7 @@ fn a_long_outage_of_metadata_costs_no_replica() {
     assert_eq!(repair(&cluster)["copies_made"], 0, "nothing was missing");
 }
 
-/// Tests promise A43 (`docs/PROMISES.md`). Files are written before the leader knows the health of any storage node.
+/// Tests promise A43 (`docs/GUARANTEES.md`). Files are written before the leader knows the health of any storage node.
 #[test]
 fn files_written_right_after_the_start_keep_their_replicas() {
     let cluster = Cluster::start(1, 4);
@@ -180,7 +180,7 @@ fn files_written_right_after_the_start_keep_their_replicas() {
     assert!(cluster.get("first") == content);
 }
 
-/// Tests promise A52 (`docs/PROMISES.md`). `status` works while nodes are down, and does not report anything as healthy
+/// Tests promise A52 (`docs/GUARANTEES.md`). `status` works while nodes are down, and does not report anything as healthy
 /// that was not checked.
 #[test]
 fn status_works_while_nodes_are_down() {

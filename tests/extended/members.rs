@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, bytes};
 
-/// Tests promise A67 (`docs/PROMISES.md`).
+/// Tests promise A67 (`docs/GUARANTEES.md`).
 #[test]
 fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
     let cluster = Cluster::start(3, 1);
@@ -24,7 +24,7 @@ fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
     assert_eq!(cluster.get("without-metadata-3"), b"metadata-3");
 }
 
-/// Tests promise A68 (`docs/PROMISES.md`).
+/// Tests promise A68 (`docs/GUARANTEES.md`).
 #[test]
 fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind() {
     let cluster = Cluster::start(3, 1);

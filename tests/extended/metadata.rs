@@ -10,7 +10,7 @@ use std::process::Child;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Tests promise A30 (`docs/PROMISES.md`). The leader is killed with SIGKILL. The time limit is longer than promised,
+/// Tests promise A30 (`docs/GUARANTEES.md`). The leader is killed with SIGKILL. The time limit is longer than promised,
 /// because the test machine may be busy. Simulated tests check the promised limit.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -35,7 +35,7 @@ fn work_continues_soon_after_the_leader_is_killed() {
     });
 }
 
-/// Tests promise A35 (`docs/PROMISES.md`).
+/// Tests promise A35 (`docs/GUARANTEES.md`).
 #[test]
 fn a_single_metadata_node_keeps_its_state() {
     let cluster = Cluster::start(1, 1);
@@ -48,7 +48,7 @@ fn a_single_metadata_node_keeps_its_state() {
     assert_eq!(cluster.names(""), ["another", "only"]);
 }
 
-/// Tests promise A52 (`docs/PROMISES.md`). Without a leader, `status` and `nodes` show which metadata nodes respond.
+/// Tests promise A52 (`docs/GUARANTEES.md`). Without a leader, `status` and `nodes` show which metadata nodes respond.
 #[test]
 fn without_a_leader_status_shows_which_nodes_respond() {
     let cluster = Cluster::start(3, 1);
@@ -74,7 +74,7 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     assert_eq!((&status["leader"], &status["storage"], responding.count()), (&().into(), &().into(), 1), "{status}");
 }
 
-/// Tests promise A52 (`docs/PROMISES.md`). A leader that cannot reach a majority refuses heartbeats, and does not
+/// Tests promise A52 (`docs/GUARANTEES.md`). A leader that cannot reach a majority refuses heartbeats, and does not
 /// declare storage nodes dead.
 #[test]
 fn a_leader_without_quorum_does_not_declare_storage_nodes_dead() {
@@ -145,7 +145,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Tests promises A30, A32 and A33 (`docs/PROMISES.md`). Clients write all the time while one metadata node is down.
+/// Tests promises A30, A32 and A33 (`docs/GUARANTEES.md`). Clients write all the time while one metadata node is down.
 /// When it returns, the log entries that it needs have been deleted, so it receives a snapshot.
 ///
 /// Then the leader is killed. No acknowledged file is lost, and no log grows without limit.

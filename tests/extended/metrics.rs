@@ -32,7 +32,7 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     assert!(entries >= f64::from(FILES) && fsyncs >= f64::from(3 * FILES), "{entries} and {fsyncs}");
 }
 
-/// Tests promise A65 (`docs/PROMISES.md`). The error names the setting and the address.
+/// Tests promise A65 (`docs/GUARANTEES.md`). The error names the setting and the address.
 #[test]
 fn a_node_does_not_start_if_its_metrics_address_is_in_use() {
     let cluster = Cluster::start(1, 1);

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult};
 
-/// Tests promise A11 (`docs/PROMISES.md`). A listing during a move shows all files under the old name or all under the
+/// Tests promise A11 (`docs/GUARANTEES.md`). A listing during a move shows all files under the old name or all under the
 /// new one, never a mix.
 #[test]
 fn a_directory_moves_atomically() {

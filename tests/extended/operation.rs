@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Child;
 use tempfile::TempDir;
 
-/// Tests promise A63 (`docs/PROMISES.md`).
+/// Tests promise A63 (`docs/GUARANTEES.md`).
 #[test]
 fn a_taken_port_stops_one_node_and_not_the_cluster() {
     let cluster = Cluster::start(3, 3);
@@ -71,7 +71,7 @@ fn a_node_that_stays_down_does_not_fill_the_log() {
     wait_until("the log shows how often the leader failed", || log().contains(", then no more: openraft"));
 }
 
-/// Tests promises A63 and A65 (`docs/PROMISES.md`). Numbers of nodes are refused if they are invalid or differ from
+/// Tests promises A63 and A65 (`docs/GUARANTEES.md`). Numbers of nodes are refused if they are invalid or differ from
 /// those of the existing cluster.
 #[test]
 fn invalid_numbers_of_nodes_are_refused() {
@@ -127,7 +127,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     assert!(finish(duplicate, TIMEOUT).status.success());
 }
 
-/// Tests promise A66 (`docs/PROMISES.md`). If an actor (a restartable part of a node) keeps failing, the node ends.
+/// Tests promise A66 (`docs/GUARANTEES.md`). If an actor (a restartable part of a node) keeps failing, the node ends.
 /// `status --actors` lists all actors.
 #[test]
 fn a_node_ends_if_an_actor_keeps_failing() {

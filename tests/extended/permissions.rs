@@ -61,7 +61,7 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
     }
 }
 
-/// Tests promise A59 (`docs/PROMISES.md`). Each role sends every type of request to every service. Only the question
+/// Tests promise A59 (`docs/GUARANTEES.md`). Each role sends every type of request to every service. Only the question
 /// who the leader is may come from any role.
 #[tokio::test]
 async fn each_role_can_only_send_its_own_requests() {
@@ -171,7 +171,7 @@ async fn each_role_can_only_send_its_own_requests() {
     }
 }
 
-/// Tests promise A59 (`docs/PROMISES.md`). A user has configured the certificate of a node for the client.
+/// Tests promise A59 (`docs/GUARANTEES.md`). A user has configured the certificate of a node for the client.
 #[test]
 fn a_client_with_a_node_certificate_is_refused_with_the_reason() {
     let cluster = Cluster::shared();
@@ -183,7 +183,7 @@ fn a_client_with_a_node_certificate_is_refused_with_the_reason() {
     result.fails(11, "the certificate's role does not allow this request");
 }
 
-/// Tests promise A59 (`docs/PROMISES.md`). A storage node cannot change the state of another node by sending that
+/// Tests promise A59 (`docs/GUARANTEES.md`). A storage node cannot change the state of another node by sending that
 /// node's registration number, address or store id.
 #[tokio::test]
 async fn a_storage_node_can_only_speak_for_itself() {

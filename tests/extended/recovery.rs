@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests promise A72 (`docs/PROMISES.md`). One metadata node has kept its disk, and no backup is needed.
+/// Tests promise A72 (`docs/GUARANTEES.md`). One metadata node has kept its disk, and no backup is needed.
 #[test]
 fn one_metadata_disk_is_enough_to_recover_all_names() {
     let cluster = Cluster::start(3, 3);

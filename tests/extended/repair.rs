@@ -11,7 +11,7 @@ use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
 use dfs_tests::health::{REPAIRED_WITHIN, copies, health, start_cluster};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tests promise A45 (`docs/PROMISES.md`). No node can store the missing copies until another node returns.
+/// Tests promise A45 (`docs/GUARANTEES.md`). No node can store the missing copies until another node returns.
 #[test]
 fn repair_starts_as_soon_as_a_node_can_store_copies() {
     let cluster = start_cluster(1, 4);
@@ -30,7 +30,7 @@ fn repair_starts_as_soon_as_a_node_can_store_copies() {
     assert!(cluster.get("file") == content);
 }
 
-/// Tests promises A23 and A40 (`docs/PROMISES.md`). A file is uploaded while a node is down. When that node returns, it
+/// Tests promises A23 and A40 (`docs/GUARANTEES.md`). A file is uploaded while a node is down. When that node returns, it
 /// gets the third copy, even if all other nodes were restarted and have forgotten the missing copy. The restarts lose
 /// no copy.
 #[test]
@@ -71,7 +71,7 @@ fn receipts(cluster: &Cluster, node: &str) -> Vec<ReceiptRecord> {
     }
 }
 
-/// Tests promise A46 (`docs/PROMISES.md`). Two of five storage nodes are killed at the same time. Each remaining node
+/// Tests promise A46 (`docs/GUARANTEES.md`). Two of five storage nodes are killed at the same time. Each remaining node
 /// first copies the chunks of which it has the only copy.
 #[test]
 fn chunks_with_one_copy_are_repaired_before_those_with_two() {

@@ -3,7 +3,7 @@
 use dfs_tests::cluster::wait_until;
 use dfs_tests::health::{copies, health, start_cluster};
 
-/// Tests promises A89 and A91 (`docs/PROMISES.md`).
+/// Tests promises A89 and A91 (`docs/GUARANTEES.md`).
 #[test]
 fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force() {
     let cluster = start_cluster(1, 2);

@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 
-/// Tests promise A61 (`docs/PROMISES.md`). The test sends random datagrams to every node.
+/// Tests promise A61 (`docs/GUARANTEES.md`). The test sends random datagrams to every node.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn nodes_survive_random_datagrams() {
@@ -32,7 +32,7 @@ fn nodes_survive_random_datagrams() {
     assert_eq!(status["storage"]["alive"], 3, "{status}");
 }
 
-/// Tests promise A62 (`docs/PROMISES.md`).
+/// Tests promise A62 (`docs/GUARANTEES.md`).
 #[test]
 fn a_key_that_others_can_read_is_refused() {
     let cluster = Cluster::start(1, 1);
@@ -43,7 +43,7 @@ fn a_key_that_others_can_read_is_refused() {
     assert!(result.stderr.contains("chmod 600"), "{}", result.stderr);
 }
 
-/// Tests promise A94 (`docs/PROMISES.md`).
+/// Tests promise A94 (`docs/GUARANTEES.md`).
 #[test]
 fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     // A cluster that signs certificates would renew them at once, so these nodes have an authority of their own.

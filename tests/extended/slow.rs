@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, finish};
 use dfs_tests::fault::PausedNode;
 use std::time::{Duration, Instant};
 
-/// Tests promises A26 and A27 (`docs/PROMISES.md`). The time limit is longer than promised, because the test machine
+/// Tests promises A26 and A27 (`docs/GUARANTEES.md`). The time limit is longer than promised, because the test machine
 /// may be busy. Simulated tests check the promised limit.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]

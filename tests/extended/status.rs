@@ -5,7 +5,7 @@ use dfs_tests::fault::restart_with;
 use dfs_tests::health::fast_cluster;
 use dfs_tests::status::{ask, wait_for_check};
 
-/// Tests promise A52 (`docs/PROMISES.md`).
+/// Tests promise A52 (`docs/GUARANTEES.md`).
 #[test]
 fn the_verdict_follows_the_loss_of_copies() {
     let cluster = fast_cluster(1, 3);
@@ -42,7 +42,7 @@ fn the_verdict_follows_the_loss_of_copies() {
     assert!(check.code == 2 && check.stdout.contains(r#""verdict": "unavailable""#), "{}", check.stdout);
 }
 
-/// Tests promise A180 (`docs/PROMISES.md`).
+/// Tests promise A180 (`docs/GUARANTEES.md`).
 #[test]
 fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chunks() {
     let cluster = fast_cluster(1, 4);
@@ -76,7 +76,7 @@ fn fill_disk(cluster: &Cluster, node: &str, line: &str) {
     restart_with(cluster, node, &format!("reserve_bytes = \"1000000GiB\"\n{line}"));
 }
 
-/// Tests promise A181 (`docs/PROMISES.md`).
+/// Tests promise A181 (`docs/GUARANTEES.md`).
 #[test]
 fn full_disks_are_called_full_and_the_advice_frees_space() {
     let cluster = fast_cluster(1, 2);

@@ -57,7 +57,7 @@ fn succeeded(output: &Output) {
     assert!(!stderr.contains("panicked"), "{stderr}");
 }
 
-/// Tests promise A64 (`docs/PROMISES.md`). The node finishes running transfers and refuses new ones. It waits only for
+/// Tests promise A64 (`docs/GUARANTEES.md`). The node finishes running transfers and refuses new ones. It waits only for
 /// a limited time for a transfer that hangs. Its exit code is 0.
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -110,7 +110,7 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
     assert_eq!(writer.held(2).await, None);
 }
 
-/// Tests promise A64 (`docs/PROMISES.md`). The metadata leader and a storage node are stopped while users upload and
+/// Tests promise A64 (`docs/GUARANTEES.md`). The metadata leader and a storage node are stopped while users upload and
 /// download files.
 #[test]
 fn users_do_not_notice_nodes_that_are_stopped() {

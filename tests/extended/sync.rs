@@ -13,7 +13,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
-/// Tests promise A115 (`docs/PROMISES.md`). The tree goes up, through the cluster, to another cluster and down.
+/// Tests promise A115 (`docs/GUARANTEES.md`). The tree goes up, through the cluster, to another cluster and down.
 #[test]
 fn a_tree_stays_the_same_on_every_route() {
     let (cluster, other) = (Cluster::shared(), Cluster::start(1, 1));

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Tests promises A13 and A15 (`docs/PROMISES.md`). The upload is interrupted as with Ctrl-C.
+/// Tests promises A13 and A15 (`docs/GUARANTEES.md`). The upload is interrupted as with Ctrl-C.
 #[test]
 fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_changed() {
     let cluster = Cluster::start(1, 3);
@@ -38,7 +38,7 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     assert!(cluster.get("compared") == changed);
 }
 
-/// Tests promise A15 (`docs/PROMISES.md`). Disk images and containers may change without another size or time.
+/// Tests promise A15 (`docs/GUARANTEES.md`). Disk images and containers may change without another size or time.
 #[test]
 fn a_resumed_upload_never_mixes_two_versions_of_a_file() {
     let cluster = Cluster::start(1, 1);
@@ -57,7 +57,7 @@ fn a_resumed_upload_never_mixes_two_versions_of_a_file() {
     assert!(cluster.get("image") == content);
 }
 
-/// Tests promise A78 (`docs/PROMISES.md`).
+/// Tests promise A78 (`docs/GUARANTEES.md`).
 #[test]
 fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let cluster = Cluster::start(1, 1);
@@ -78,7 +78,7 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     assert!(cluster.get("growing") == content);
 }
 
-/// Tests promise A13 (`docs/PROMISES.md`). An upload that was started with `nohup` continues when its terminal is closed.
+/// Tests promise A13 (`docs/GUARANTEES.md`). An upload that was started with `nohup` continues when its terminal is closed.
 #[test]
 fn an_upload_under_nohup_continues_without_its_terminal() {
     let cluster = Cluster::shared();
@@ -98,7 +98,7 @@ fn an_upload_under_nohup_continues_without_its_terminal() {
     assert!(cluster.get("nohup") == content);
 }
 
-/// Tests promise A22 (`docs/PROMISES.md`). One storage node hangs, and the upload continues with others.
+/// Tests promise A22 (`docs/GUARANTEES.md`). One storage node hangs, and the upload continues with others.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn a_hanging_node_hardly_delays_an_upload() {

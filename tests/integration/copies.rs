@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
 
-/// Tests promise A84 (`docs/PROMISES.md`). Several programs append to the same file at the same time.
+/// Tests promise A84 (`docs/GUARANTEES.md`). Several programs append to the same file at the same time.
 #[test]
 fn appended_bytes_stay_together_and_none_are_lost() {
     const BLOCK: usize = 100_000;
@@ -42,7 +42,7 @@ fn appended_bytes_stay_together_and_none_are_lost() {
     cluster.run(&["append", "-n", "a84/log", "-f", missing.to_str().unwrap()]).fails(8, "missing");
 }
 
-/// Tests promise A85 (`docs/PROMISES.md`).
+/// Tests promise A85 (`docs/GUARANTEES.md`).
 #[test]
 fn copies_take_no_space_and_do_not_depend_on_the_original() {
     let cluster = Cluster::start(1, 3);
@@ -77,7 +77,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     assert_eq!(cluster.json(&["stat", "-n", "single"])["extents"], 2);
 }
 
-/// Tests promise A86 (`docs/PROMISES.md`).
+/// Tests promise A86 (`docs/GUARANTEES.md`).
 #[test]
 fn deleted_and_replaced_files_can_be_restored() {
     let cluster = Cluster::shared();
@@ -118,7 +118,7 @@ fn deleted_and_replaced_files_can_be_restored() {
     cluster.run(&["undelete", "-r", "a86/unknown"]).fails(3, "a86/unknown");
 }
 
-/// Tests promise A112 (`docs/PROMISES.md`). The space is freed later, which this test does not wait for.
+/// Tests promise A112 (`docs/GUARANTEES.md`). The space is freed later, which this test does not wait for.
 #[test]
 fn purged_files_cannot_be_restored() {
     let cluster = Cluster::start(1, 1);

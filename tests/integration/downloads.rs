@@ -16,7 +16,7 @@ fn interrupt(child: Child) -> CommandResult {
     CommandResult::wait(child)
 }
 
-/// Tests promises A8 and A13 (`docs/PROMISES.md`). The temporary file is kept and verified, and only the rest is
+/// Tests promises A8 and A13 (`docs/GUARANTEES.md`). The temporary file is kept and verified, and only the rest is
 /// downloaded.
 #[test]
 fn an_interrupted_download_resumes() {

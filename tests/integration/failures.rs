@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, bytes};
 use dfs_tests::fault::{PausedNode, flip_bits};
 
-/// Tests promises A26 and A28 (`docs/PROMISES.md`). Two of the three replicas are damaged, and the client reads the
+/// Tests promises A26 and A28 (`docs/GUARANTEES.md`). Two of the three replicas are damaged, and the client reads the
 /// third.
 #[test]
 fn damaged_data_is_never_returned_and_another_replica_is_read() {

@@ -8,7 +8,7 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests promise A1 (`docs/PROMISES.md`).
+/// Tests promise A1 (`docs/GUARANTEES.md`).
 #[test]
 fn a_small_file_comes_back_identical_and_has_one_chunk() {
     let cluster = Cluster::shared();
@@ -19,7 +19,7 @@ fn a_small_file_comes_back_identical_and_has_one_chunk() {
     assert_eq!((&stat["size_bytes"], &stat["chunks"]), (&42.into(), &1.into()), "{stat}");
 }
 
-/// Tests promises A2 and A3 (`docs/PROMISES.md`). Files have sizes around the boundaries of chunks and of groups (16
+/// Tests promises A2 and A3 (`docs/GUARANTEES.md`). Files have sizes around the boundaries of chunks and of groups (16
 /// chunks). With the smallest chunks, a group has 1 MiB.
 #[test]
 fn files_of_every_boundary_size_come_back_identical() {
@@ -39,7 +39,7 @@ fn files_of_every_boundary_size_come_back_identical() {
     }
 }
 
-/// Tests promise A3 (`docs/PROMISES.md`).
+/// Tests promise A3 (`docs/GUARANTEES.md`).
 #[test]
 fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     let cluster = Cluster::shared();
@@ -55,7 +55,7 @@ fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     assert!(cluster.names("a03/").is_empty());
 }
 
-/// Tests promise A4 (`docs/PROMISES.md`).
+/// Tests promise A4 (`docs/GUARANTEES.md`).
 #[test]
 fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     let cluster = Cluster::shared();
@@ -76,7 +76,7 @@ fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     assert_eq!(limited["more"], true, "{limited}");
 }
 
-/// Tests promise A5 (`docs/PROMISES.md`).
+/// Tests promise A5 (`docs/GUARANTEES.md`).
 #[test]
 fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     let cluster = Cluster::shared();
@@ -109,7 +109,7 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     assert_eq!(result.stderr, "");
 }
 
-/// Tests promise A78 (`docs/PROMISES.md`).
+/// Tests promise A78 (`docs/GUARANTEES.md`).
 #[test]
 fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     let cluster = Cluster::shared();
@@ -124,7 +124,7 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     assert_eq!(cluster.get("a78/dump"), b"");
 }
 
-/// Tests promise A78 (`docs/PROMISES.md`).
+/// Tests promise A78 (`docs/GUARANTEES.md`).
 #[test]
 fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     let cluster = Cluster::shared();
@@ -135,7 +135,7 @@ fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     }
 }
 
-/// Tests promise A8 (`docs/PROMISES.md`).
+/// Tests promise A8 (`docs/GUARANTEES.md`).
 #[test]
 fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     let cluster = Cluster::shared();
@@ -154,7 +154,7 @@ fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     assert!(!Path::new("/dev/null").metadata().unwrap().is_file());
 }
 
-/// Tests promise A6 (`docs/PROMISES.md`). The upload does not use `--overwrite`.
+/// Tests promise A6 (`docs/GUARANTEES.md`). The upload does not use `--overwrite`.
 #[test]
 fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     let cluster = Cluster::shared();
@@ -179,7 +179,7 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     cluster.upload(&file, "a06").fails(4, "a06");
 }
 
-/// Tests promise A7 (`docs/PROMISES.md`).
+/// Tests promise A7 (`docs/GUARANTEES.md`).
 #[test]
 fn unsafe_names_are_refused_by_every_command() {
     let cluster = Cluster::shared();
@@ -207,7 +207,7 @@ fn unsafe_names_are_refused_by_every_command() {
     assert_eq!(left, ["source"], "no download wrote anything");
 }
 
-/// Tests promise A8 (`docs/PROMISES.md`).
+/// Tests promise A8 (`docs/GUARANTEES.md`).
 #[test]
 fn a_failed_download_does_not_change_the_local_file() {
     let cluster = Cluster::shared();
@@ -223,7 +223,7 @@ fn a_failed_download_does_not_change_the_local_file() {
     assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1, "no temporary file is left");
 }
 
-/// Tests promise A9 (`docs/PROMISES.md`).
+/// Tests promise A9 (`docs/GUARANTEES.md`).
 #[test]
 fn missing_local_and_remote_files_have_their_own_exit_codes() {
     let cluster = Cluster::shared();
@@ -234,7 +234,7 @@ fn missing_local_and_remote_files_have_their_own_exit_codes() {
     cluster.run(&["delete", "-n", "a09/unknown"]).fails(3, "a09/unknown");
 }
 
-/// Tests promise A10 (`docs/PROMISES.md`).
+/// Tests promise A10 (`docs/GUARANTEES.md`).
 #[test]
 fn files_can_be_deleted_by_name_and_by_id() {
     let cluster = Cluster::shared();
@@ -251,7 +251,7 @@ fn files_can_be_deleted_by_name_and_by_id() {
     assert_eq!(cluster.get("a10/by-name"), b"again");
 }
 
-/// Tests promise A12 (`docs/PROMISES.md`).
+/// Tests promise A12 (`docs/GUARANTEES.md`).
 #[test]
 fn a_range_read_returns_exactly_its_bytes() {
     let cluster = Cluster::shared();

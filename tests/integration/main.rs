@@ -2,7 +2,7 @@
 //!
 //! `cargo test --workspace` runs these tests. The target `extended` has the further faults, edge cases and limits.
 //!
-//! `docs/PROMISES.md` lists the promises to users. Doc comments name them by number, such as A15.
+//! `docs/GUARANTEES.md` lists the promises to users. Doc comments name them by number, such as A15.
 
 mod bandwidth;
 mod copies;

@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, bytes, wait_until};
 use std::io::Write;
 use std::process::Stdio;
 
-/// Tests promise A11 (`docs/PROMISES.md`).
+/// Tests promise A11 (`docs/GUARANTEES.md`).
 #[test]
 fn files_and_directories_can_be_moved() {
     let cluster = Cluster::shared();
@@ -31,7 +31,7 @@ fn files_and_directories_can_be_moved() {
     assert_eq!(cluster.names("a11/"), ["a11/d", "a11/p/q/1", "a11/p/q/e/2", "a11/p/q/e/f/3", "a11/y/z"]);
 }
 
-/// Tests promise A4 (`docs/PROMISES.md`). The listing uses `--delimiter`.
+/// Tests promise A4 (`docs/GUARANTEES.md`). The listing uses `--delimiter`.
 #[test]
 fn a_single_level_can_be_listed() {
     let cluster = Cluster::shared();
@@ -79,7 +79,7 @@ fn only_list_all_shows_open_uploads() {
     );
 }
 
-/// Tests promise A10 (`docs/PROMISES.md`). The command uses `-r`.
+/// Tests promise A10 (`docs/GUARANTEES.md`). The command uses `-r`.
 #[test]
 fn deleting_a_prefix_needs_a_confirmation() {
     let cluster = Cluster::shared();

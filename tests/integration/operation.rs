@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Tests promise A63 (`docs/PROMISES.md`).
+/// Tests promise A63 (`docs/GUARANTEES.md`).
 #[test]
 fn one_command_starts_a_cluster_and_one_removes_it() {
     let cluster = Cluster::start(1, 2);
@@ -25,7 +25,7 @@ fn one_command_starts_a_cluster_and_one_removes_it() {
     assert!(!cluster.path().exists());
 }
 
-/// Tests promise A65 (`docs/PROMISES.md`).
+/// Tests promise A65 (`docs/GUARANTEES.md`).
 #[test]
 fn a_wrong_setting_is_reported_with_its_name() {
     let directory = TempDir::new().unwrap();
@@ -48,7 +48,7 @@ fn a_wrong_setting_is_reported_with_its_name() {
     assert!(result.stderr.contains("ca.pem"), "{}", result.stderr);
 }
 
-/// Tests promise A65 (`docs/PROMISES.md`). The settings apply to the whole cluster.
+/// Tests promise A65 (`docs/GUARANTEES.md`). The settings apply to the whole cluster.
 #[test]
 fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
     let cluster = Cluster::start(1, 1);

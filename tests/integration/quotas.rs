@@ -71,7 +71,7 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
 }
 
 #[test]
-fn an_upload_reserves_its_room_until_it_is_aborted_by_a_user_or_by_its_client() {
+fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client() {
     let cluster = Cluster::shared();
     run(&cluster, "mkdir reserved").succeeds();
     run(&cluster, "quota reserved --bytes 1MiB --files 1").succeeds();

@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests promise A72 (`docs/PROMISES.md`). All metadata disks are lost, and a storage node has a backup. Later, two of
+/// Tests promise A72 (`docs/GUARANTEES.md`). All metadata disks are lost, and a storage node has a backup. Later, two of
 /// the old disks return.
 #[test]
 fn a_backup_on_a_storage_node_brings_back_the_names() {

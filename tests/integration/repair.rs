@@ -11,7 +11,7 @@ fn count_copies(cluster: &Cluster) -> u64 {
     alive.filter_map(|node| node["chunks"].as_u64()).sum()
 }
 
-/// Tests promise A39 (`docs/PROMISES.md`). One of five storage nodes is killed. Every chunk gets three verified copies
+/// Tests promise A39 (`docs/GUARANTEES.md`). One of five storage nodes is killed. Every chunk gets three verified copies
 /// on other nodes, and no unnecessary copies are made. The return of the killed node changes nothing.
 #[test]
 fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {

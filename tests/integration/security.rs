@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Tests promise A58 (`docs/PROMISES.md`). Clients and nodes both refuse certificates that another authority has
+/// Tests promise A58 (`docs/GUARANTEES.md`). Clients and nodes both refuse certificates that another authority has
 /// issued.
 #[test]
 fn certificates_of_another_authority_are_refused() {
@@ -39,7 +39,7 @@ fn find_keys(directory: &Path, found: &mut Vec<std::path::PathBuf>) {
     }
 }
 
-/// Tests promise A62 (`docs/PROMISES.md`).
+/// Tests promise A62 (`docs/GUARANTEES.md`).
 #[test]
 fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
     let cluster = Cluster::shared();
@@ -61,7 +61,7 @@ fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
     assert!(secrets.iter().all(|secret| !shown.stdout.contains(secret) && !shown.stderr.contains(secret)));
 }
 
-/// Tests promises A120 and A123 (`docs/PROMISES.md`).
+/// Tests promises A120 and A123 (`docs/GUARANTEES.md`).
 #[test]
 fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     let cluster = Cluster::shared();

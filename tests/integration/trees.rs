@@ -119,7 +119,7 @@ fn unchanged_files_are_not_sent_again() {
     assert!(cluster.get("tree/again/2") == bytes(200_000, 9));
 }
 
-/// Tests promise A81 (`docs/PROMISES.md`).
+/// Tests promise A81 (`docs/GUARANTEES.md`).
 #[test]
 fn permissions_and_modification_times_are_restored() {
     let cluster = Cluster::shared();
@@ -187,7 +187,7 @@ fn attributes_below(root: &Path) -> Vec<(PathBuf, u32, SystemTime)> {
     found
 }
 
-/// Tests promise A82 (`docs/PROMISES.md`).
+/// Tests promise A82 (`docs/GUARANTEES.md`).
 #[test]
 fn a_tree_with_empty_directories_comes_back_the_same() {
     let cluster = Cluster::start(1, 1);
@@ -239,7 +239,7 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
     assert_eq!(level["entries"].as_array().unwrap().len(), 1, "{level}");
 }
 
-/// Tests promise A111 (`docs/PROMISES.md`).
+/// Tests promise A111 (`docs/GUARANTEES.md`).
 #[test]
 fn hard_links_and_special_files_come_back_the_same() {
     let cluster = Cluster::shared();
@@ -304,7 +304,7 @@ fn closed_output_does_not_stop_the_transfer_of_a_directory() {
     assert!((0..FILES).all(|number| into.join(format!("d{}/f{number}", number % 7)).is_file()));
 }
 
-/// Tests promise A13 (`docs/PROMISES.md`). `--json` reports the files that were finished, and the same command resumes
+/// Tests promise A13 (`docs/GUARANTEES.md`). `--json` reports the files that were finished, and the same command resumes
 /// the upload.
 #[test]
 fn an_interrupted_directory_upload_reports_its_progress_and_resumes() {

@@ -37,7 +37,7 @@ fn nodes_and_clients_run_with_the_example_settings() {
     assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
 }
 
-/// Tests promise A101 (`docs/PROMISES.md`). The next release is this one with one more format level.
+/// Tests promise A101 (`docs/GUARANTEES.md`). The next release is this one with one more format level.
 #[test]
 fn an_upgrade_can_be_undone_until_it_is_finalized() {
     let cluster = Cluster::start(1, 1);

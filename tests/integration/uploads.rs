@@ -13,7 +13,7 @@ fn json(result: &CommandResult) -> serde_json::Value {
     serde_json::from_str(&result.stdout).unwrap_or_else(|error| panic!("{error}: {} {}", result.stdout, result.stderr))
 }
 
-/// Tests promises A15 and A16 (`docs/PROMISES.md`). The upload resumes even after SIGKILL, because the cluster knows
+/// Tests promises A15 and A16 (`docs/GUARANTEES.md`). The upload resumes even after SIGKILL, because the cluster knows
 /// which chunks are finished.
 #[test]
 fn a_killed_upload_resumes_without_sending_finished_chunks_again() {

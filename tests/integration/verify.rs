@@ -22,7 +22,7 @@ fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
     (result.code, report.unwrap_or_else(|error| panic!("{error}: {}\n{}", result.stdout, result.stderr)))
 }
 
-/// Tests promise A87 (`docs/PROMISES.md`). One copy is damaged, and another node loses its chunks. Nobody reads the
+/// Tests promise A87 (`docs/GUARANTEES.md`). One copy is damaged, and another node loses its chunks. Nobody reads the
 /// files.
 #[test]
 fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {

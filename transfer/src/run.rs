@@ -212,7 +212,7 @@ impl Run<'_> {
         let mut made = if self.changes_target() { make().await } else { Ok(()) };
         if let Side::Cluster(to) = target
             && made.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.make_room(to, &to.name(&path)?, true).await
+            && self.transfer.make_space(to, &to.name(&path)?, true).await
         {
             made = make().await;
         }

@@ -81,7 +81,7 @@ impl<'a> FileUpdates<'a> {
         let mut updated = self.place(step, first.get(), progress).await;
         if let Route::Upload { to, .. } = self.route
             && updated.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.make_room(to, &to.name(path)?, false).await
+            && self.transfer.make_space(to, &to.name(path)?, false).await
         {
             updated = self.place(step, first.get(), progress).await;
         }

@@ -166,7 +166,7 @@ impl Transfer<'_> {
 
     /// If files may be replaced, deletes the file that has the name of a new directory or of one above `name`, or the
     /// directory that has the name of a new file. Returns true if another attempt may succeed. A mirror plans this instead.
-    pub(crate) async fn make_room(&self, to: &ClusterSide, name: &FileName, is_directory: bool) -> bool {
+    pub(crate) async fn make_space(&self, to: &ClusterSide, name: &FileName, is_directory: bool) -> bool {
         if self.options.is_mirror() || self.options.uploading.replace == Replace::Never {
             return false;
         }

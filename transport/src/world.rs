@@ -5,7 +5,7 @@
 //!
 //! - [`Scope`] spawns all tasks of a node, reports their failures to their owners, and can end all of them at once.
 //! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
-//! - [`Lane`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
+//! - [`Worker`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
 //!   delays in simulation.
 //! - [`TaskThread`] runs async tasks on another core.
 //! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
@@ -13,7 +13,6 @@
 
 mod failure;
 mod injection;
-mod lane;
 pub mod production;
 mod quic_runtime;
 mod running_time;
@@ -21,14 +20,15 @@ mod scope;
 mod spawn;
 mod thread;
 mod turns;
+mod worker;
 
 pub use failure::{Intensity, RestartBudget, TaskFailure, TaskRestarts, TaskStatistics};
-pub use lane::{Delivery, Job, Lane, LaneQueue};
 pub use quic_runtime::QuicRuntime;
 pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
 pub use thread::TaskThread;
 pub use turns::TaskStarter;
+pub use worker::{Delivery, Job, Worker, WorkerQueue};
 
 use dfs_core::backoff;
 use dfs_core::time::WallTime;

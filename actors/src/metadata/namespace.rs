@@ -20,7 +20,6 @@ mod dispatch;
 mod forward;
 mod host;
 mod joining;
-mod keeper;
 mod location;
 mod mirror;
 mod object;
@@ -28,6 +27,7 @@ mod old_client;
 mod operation;
 mod overview;
 mod problem;
+mod reference;
 mod revocation;
 mod session;
 mod small_file;
@@ -54,7 +54,7 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 use dfs_engine::raft::RaftHandle;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -78,12 +78,12 @@ pub enum NamespaceMessage {
 }
 
 /// Creates the route by which the `ListenerActor` passes requests about files and the cluster to the
-/// [`NamespaceActor`]. `seat` refers to that actor.
+/// [`NamespaceActor`]. `slot` refers to that actor.
 ///
 /// Clients send most of them. Storage nodes also use this route to find the metadata leader.
 #[must_use]
-pub fn route(seat: &Seat<NamespaceMessage>) -> Route {
-    Route::new(NAMESPACE, "NamespaceActor", METADATA_REQUESTS_MAX, seat, NamespaceMessage::Serve)
+pub fn route(slot: &ActorSlot<NamespaceMessage>) -> Route {
+    Route::new(NAMESPACE, "NamespaceActor", METADATA_REQUESTS_MAX, slot, NamespaceMessage::Serve)
         .shared(METADATA_REQUESTS_PER_CLIENT_MAX)
 }
 

@@ -37,7 +37,7 @@ use dfs_core::traffic::{TrafficSample, TrafficTracker};
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
-use dfs_supervision::seat::{AskError, Seat};
+use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use futures_util::FutureExt;
@@ -97,7 +97,7 @@ pub struct ReceivedHeartbeat {
 
 /// A handle to the [`NodeWatcher`], which stays valid when the actor restarts.
 #[derive(Clone, Debug, Default)]
-pub struct WatcherHandle(pub Seat<WatcherMessage>);
+pub struct WatcherHandle(pub ActorSlot<WatcherMessage>);
 
 impl WatcherHandle {
     /// Returns those of `nodes` that can store new chunks. The list is empty if this metadata node is not the leader.
@@ -130,11 +130,11 @@ impl WatcherHandle {
     }
 }
 
-/// Creates the route by which the `ListenerActor` passes registrations, heartbeats and inventories to the [`NodeWatcher`]. `seat`
+/// Creates the route by which the `ListenerActor` passes registrations, heartbeats and inventories to the [`NodeWatcher`]. `slot`
 /// refers to that actor.
 #[must_use]
-pub fn route(seat: &Seat<WatcherMessage>) -> Route {
-    Route::new(MEMBERSHIP, "NodeWatcher", MEMBERSHIP_REQUESTS_MAX, seat, WatcherMessage::Serve)
+pub fn route(slot: &ActorSlot<WatcherMessage>) -> Route {
+    Route::new(MEMBERSHIP, "NodeWatcher", MEMBERSHIP_REQUESTS_MAX, slot, WatcherMessage::Serve)
 }
 
 /// The actor that tracks the health of the storage nodes while this metadata node is the leader.

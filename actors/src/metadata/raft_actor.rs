@@ -14,7 +14,7 @@ use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::meta::{self, Tick};
 use dfs_core::task::TaskName;
 use dfs_engine::raft::{RAFT, RaftHandle};
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -31,11 +31,11 @@ const RAFT_REQUESTS_MAX: usize = 256;
 /// A request of another metadata node to the [`RaftActor`].
 pub struct RaftMessage(AdmittedRequest);
 
-/// Creates the route by which the `ListenerActor` passes requests of the Raft protocol to the [`RaftActor`]. `seat`
+/// Creates the route by which the `ListenerActor` passes requests of the Raft protocol to the [`RaftActor`]. `slot`
 /// refers to that actor.
 #[must_use]
-pub fn route(seat: &Seat<RaftMessage>) -> Route {
-    Route::new(RAFT, "RaftActor", RAFT_REQUESTS_MAX, seat, RaftMessage)
+pub fn route(slot: &ActorSlot<RaftMessage>) -> Route {
+    Route::new(RAFT, "RaftActor", RAFT_REQUESTS_MAX, slot, RaftMessage)
 }
 
 /// The actor that serves the Raft protocol and ends the node if the Raft engine fails.

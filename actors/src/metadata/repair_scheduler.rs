@@ -34,7 +34,7 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
 use dfs_core::wire::metadata::Health;
 use dfs_engine::raft::RaftHandle;
-use dfs_supervision::seat::{AskError, Seat};
+use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -111,7 +111,7 @@ pub enum RepairMessage {
 #[derive(Clone, Debug, Default)]
 pub struct RepairHandle {
     /// Where the actor receives its messages.
-    pub seat: Seat<RepairMessage>,
+    pub slot: ActorSlot<RepairMessage>,
     /// When the actor last found that no copies were being made.
     no_copies_at: Arc<Mutex<Option<Instant>>>,
     /// True if the last observation has found chunks without a usable copy.
@@ -151,7 +151,7 @@ impl RepairHandle {
         copying: Vec<(ChunkId, NodeId)>,
         deadline: Instant,
     ) -> Result<NodeOrders, AskError> {
-        self.seat.ask(|orders| RepairMessage::Heartbeat(node, copying, orders), deadline).await
+        self.slot.ask(|orders| RepairMessage::Heartbeat(node, copying, orders), deadline).await
     }
 
     /// Corrects receipts (results of repair orders) before they are written to the Raft log.
@@ -162,7 +162,7 @@ impl RepairHandle {
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
     pub async fn judge(&self, receipts: Vec<Receipt>, deadline: Instant) -> Result<Vec<Receipt>, AskError> {
-        self.seat.ask(|judged| RepairMessage::Judge(receipts, judged), deadline).await
+        self.slot.ask(|judged| RepairMessage::Judge(receipts, judged), deadline).await
     }
 
     /// Returns the storage nodes that are alive and active, so that their copies allow `node` to delete its own ones. Returns none while
@@ -171,7 +171,7 @@ impl RepairHandle {
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
     pub async fn alive_without_copies_to(&self, node: NodeId, deadline: Instant) -> Result<OtherNodes, AskError> {
-        self.seat.ask(|alive| RepairMessage::Alive(node, alive), deadline).await
+        self.slot.ask(|alive| RepairMessage::Alive(node, alive), deadline).await
     }
 
     /// Returns the progress of repair, the spread of chunks over the hosts of `layout`, and the problems of erasure coding. All are
@@ -184,7 +184,7 @@ impl RepairHandle {
         layout: HostLayout,
         deadline: Instant,
     ) -> Result<(RepairSummary, SpreadSummary, Vec<Problem>), AskError> {
-        self.seat.ask(|port| RepairMessage::Summary(layout, port), deadline).await
+        self.slot.ask(|port| RepairMessage::Summary(layout, port), deadline).await
     }
 
     /// Reports to the scheduler that these receipts (results of repair orders) of a storage node are now stored in the
@@ -193,17 +193,17 @@ impl RepairHandle {
     /// If the scheduler is restarting, this report is lost. The scheduler then checks the chunks again and finds the
     /// new copies.
     pub fn recorded(&self, node: NodeId, receipts: Vec<Receipt>) {
-        let _ = self.seat.cast(RepairMessage::Recorded(node, receipts));
+        let _ = self.slot.cast(RepairMessage::Recorded(node, receipts));
     }
 
     /// Reports the current health of all storage nodes to the scheduler.
     pub fn observed(&self, observation: Observation) {
-        let _ = self.seat.cast(RepairMessage::Observed(observation));
+        let _ = self.slot.cast(RepairMessage::Observed(observation));
     }
 
     /// Reports to the scheduler that this metadata node is no longer the leader.
     pub fn deposed(&self) {
-        let _ = self.seat.cast(RepairMessage::Deposed);
+        let _ = self.slot.cast(RepairMessage::Deposed);
     }
 }
 

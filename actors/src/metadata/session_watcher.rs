@@ -16,7 +16,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{Decision, EndSession};
 use dfs_engine::raft::RaftHandle;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::convert::Infallible;
@@ -47,7 +47,7 @@ pub struct SessionCheck {
 #[derive(Clone)]
 pub struct SessionHandle {
     /// The actor.
-    pub seat: Seat<SessionMessage>,
+    pub slot: ActorSlot<SessionMessage>,
     /// The files whose locks have changed. `None` stands for all.
     changes: broadcast::Sender<Option<InodeId>>,
     waiters: Arc<Semaphore>,
@@ -63,14 +63,14 @@ pub(crate) struct LockWaiter<'h> {
 impl Default for SessionHandle {
     fn default() -> SessionHandle {
         let (changes, waiters) = (broadcast::Sender::new(256), Arc::new(Semaphore::new(LOCK_WAITERS_MAX)));
-        SessionHandle { seat: Seat::new(), changes, waiters }
+        SessionHandle { slot: ActorSlot::new(), changes, waiters }
     }
 }
 
 impl SessionHandle {
     /// Starts the lease of a session again.
     pub(crate) fn renew(&self, session: SessionId) -> Result<(), Refusal> {
-        self.seat.cast(SessionMessage::Renewed(session)).map_err(|_| Refusal::Unavailable)
+        self.slot.cast(SessionMessage::Renewed(session)).map_err(|_| Refusal::Unavailable)
     }
 
     /// Ends a session for `caller`. If that is the cluster, the session has expired, and its client can resume it.
@@ -211,7 +211,7 @@ async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, sweeps: bool)
     let leadership = raft.leadership_id();
     let (sessions, lease) = raft.read(|view| meta::all_sessions(view)).await?;
     let message = |reply| SessionMessage::Check(SessionCheck { leadership, sessions, lease }, reply);
-    for session in handle.seat.ask(message, Instant::now() + CHECK_INTERVAL).await? {
+    for session in handle.slot.ask(message, Instant::now() + CHECK_INTERVAL).await? {
         handle.end(raft, events, session, &Caller::Cluster).await?;
     }
     let mut running = std::mem::take(pass);

@@ -24,7 +24,7 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_engine::audit;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;
 use dfs_transport::identity::PeerIdentity;
@@ -139,17 +139,17 @@ pub struct Route {
 }
 
 impl Route {
-    /// Creates a route that passes the requests in the table `requests` to the actor that `seat` refers to, at most
+    /// Creates a route that passes the requests in the table `requests` to the actor that `slot` refers to, at most
     /// `permits` at the same time. `wrap` converts a request into a message to the actor. `actor` is the actor's name
     /// in logs and metrics.
     pub fn new<M: Message + Sync>(
         requests: &'static RequestTable,
         actor: &'static str,
         permits: usize,
-        seat: &Seat<M>,
+        slot: &ActorSlot<M>,
         wrap: fn(AdmittedRequest) -> M,
     ) -> Route {
-        let (seat, vacant) = (seat.clone(), seat.clone());
+        let (slot, vacant) = (slot.clone(), slot.clone());
         Route {
             requests,
             actor,
@@ -158,7 +158,7 @@ impl Route {
             shares: ClientShares::new(permits),
             is_vacant: Box::new(move || vacant.is_vacant()),
             // If the actor has just ended, the request is dropped, and its sender gets an error.
-            deliver: Box::new(move |admitted| drop(seat.cast(wrap(admitted)))),
+            deliver: Box::new(move |admitted| drop(slot.cast(wrap(admitted)))),
         }
     }
 
@@ -290,7 +290,7 @@ pub struct ListenerArguments {
     pub endpoint: Endpoint,
     /// A reference to this actor itself, which stays valid when the actor restarts. The actor serves the requests for a
     /// description of the node.
-    pub seat: Seat<ListenerMessage>,
+    pub slot: ActorSlot<ListenerMessage>,
     /// The routes to the other actors of this node.
     pub routes: Vec<Route>,
     /// Returns the current status of this node, such as its version and uptime, for clients that request it.
@@ -319,8 +319,8 @@ impl Actor for ListenerActor {
         _: ActorRef<ListenerMessage>,
         arguments: ListenerArguments,
     ) -> Result<ListenerState, ActorProcessingErr> {
-        let ListenerArguments { scope, endpoint, seat, mut routes, describe, meter, gate } = arguments;
-        routes.push(Route::new(NODE, "ListenerActor", DESCRIPTIONS_MAX, &seat, ListenerMessage));
+        let ListenerArguments { scope, endpoint, slot, mut routes, describe, meter, gate } = arguments;
+        routes.push(Route::new(NODE, "ListenerActor", DESCRIPTIONS_MAX, &slot, ListenerMessage));
         for route in &routes {
             meter.watch_pool(route.requests.service.name(), &route.permits, route.permits_max);
         }

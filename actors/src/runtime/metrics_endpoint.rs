@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use dfs_core::task::TaskName;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;
@@ -46,7 +46,7 @@ pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Syn
 pub type RenderTargets = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// A reference to the [`MetricsActor`] that stays valid when the actor restarts. The actor has no messages.
-pub type MetricsSeat = Seat<()>;
+pub type MetricsSlot = ActorSlot<()>;
 
 /// The actor that serves the metrics of the node to Prometheus.
 pub struct MetricsActor;

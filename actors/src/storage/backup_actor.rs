@@ -16,7 +16,7 @@ use dfs_core::wire::metadata::ReadBackup;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::backup;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
@@ -57,9 +57,9 @@ pub enum BackupMessage {
 #[derive(Clone, Debug, Default)]
 pub struct BackupHandle {
     /// The reference through which messages reach the actor.
-    pub seat: Seat<BackupMessage>,
+    pub slot: ActorSlot<BackupMessage>,
     taken: Arc<Mutex<Option<TakenBackup>>>,
-    lacks_room: Arc<AtomicBool>,
+    lacks_space: Arc<AtomicBool>,
 }
 
 /// The last backup that this process has stored.
@@ -76,7 +76,7 @@ struct TakenBackup {
 impl BackupHandle {
     /// Reports that the metadata leader wants this node to keep backups that are at most `interval` old.
     pub fn wanted(&self, interval: Duration) {
-        let _ = self.seat.cast(BackupMessage::Wanted(interval));
+        let _ = self.slot.cast(BackupMessage::Wanted(interval));
     }
 
     /// Returns the time since the last backup, or `None` if this process has not taken one.
@@ -93,13 +93,13 @@ impl BackupHandle {
 
     /// Returns true if this node should keep backups, and the last one did not fit on its disk.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.lacks_room.load(Ordering::Relaxed)
+    pub fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Ordering::Relaxed)
     }
 
-    /// Sets the result of [`BackupHandle::lacks_room`].
-    pub fn set_lacks_room(&self, lacks_room: bool) {
-        self.lacks_room.store(lacks_room, Ordering::Relaxed);
+    /// Sets the result of [`BackupHandle::lacks_space`].
+    pub fn set_lacks_space(&self, lacks_space: bool) {
+        self.lacks_space.store(lacks_space, Ordering::Relaxed);
     }
 
     /// Returns the index of the last log entry in the last backup. Returns `None` if this process has not taken one of this
@@ -160,7 +160,7 @@ impl BackupArguments {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
         let store = self.store.clone();
         self.on_disk(move |disk| {
-            make_room(&store, disk, 0)?;
+            make_space(&store, disk, 0)?;
             disk.create_directory(DIRECTORY)?;
             // Otherwise a power failure could remove the directory with all backups.
             disk.sync_directory("")?;
@@ -172,7 +172,7 @@ impl BackupArguments {
             let page = leader.call(&ReadBackup { position }, |_| PART_WITHIN).await?;
             let (store, length) = (self.store.clone(), page.bytes.len() as u64);
             self.on_disk(move |disk| {
-                make_room(&store, disk, length)?;
+                make_space(&store, disk, length)?;
                 disk.open(UNFINISHED, false)?.write_at(offset, &[IoSlice::new(&page.bytes)])
             })
             .await?;
@@ -225,10 +225,10 @@ impl BackupArguments {
 }
 
 /// Makes room for the next `bytes` of a backup. If necessary, only the newest backup stays.
-fn make_room(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
-    store.make_room_for_backup(bytes).or_else(|error| {
+fn make_space(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+    store.make_space_for_backup(bytes).or_else(|error| {
         remove_obsolete(disk, 1).map_err(|_| error)?;
-        store.make_room_for_backup(bytes)
+        store.make_space_for_backup(bytes)
     })
 }
 
@@ -288,7 +288,7 @@ impl Actor for BackupActor {
                         };
                         arguments
                             .handle
-                            .set_lacks_room(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
+                            .set_lacks_space(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
                         if outcome.is_err() {
                             // If this fails, the next attempt overwrites the file.
                             let _ = arguments.on_disk(|disk| disk.remove(UNFINISHED)).await;

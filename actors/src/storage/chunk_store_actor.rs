@@ -21,7 +21,7 @@ use dfs_core::task::TaskName;
 use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, WriteReplica};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::share::ClientShares;
 use dfs_transport::world::OwnedTask;
@@ -38,13 +38,13 @@ pub enum ChunkStoreMessage {
     Serve(AdmittedRequest),
 }
 
-/// Returns the routes by which the `ListenerActor` passes requests for chunks to the [`ChunkStoreActor`]. `seat` refers
+/// Returns the routes by which the `ListenerActor` passes requests for chunks to the [`ChunkStoreActor`]. `slot` refers
 /// to that actor.
 #[must_use]
-pub fn routes(seat: &Seat<ChunkStoreMessage>) -> Vec<Route> {
+pub fn routes(slot: &ActorSlot<ChunkStoreMessage>) -> Vec<Route> {
     let transfers = STORE_READS_MAX + PRIMARY_WRITES_MAX;
     let of_one_client = STORE_READS_PER_CLIENT_MAX + PRIMARY_WRITES_PER_CLIENT_MAX;
-    let route = |requests, permits| Route::new(requests, "ChunkStoreActor", permits, seat, ChunkStoreMessage::Serve);
+    let route = |requests, permits| Route::new(requests, "ChunkStoreActor", permits, slot, ChunkStoreMessage::Serve);
     vec![route(CHUNKS, 4 * transfers).shared(4 * of_one_client), route(REPLICAS, 2 * REPLICA_WRITES_MAX)]
 }
 

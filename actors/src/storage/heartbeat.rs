@@ -36,7 +36,7 @@ use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;
-use dfs_supervision::seat::{AskError, Seat};
+use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
@@ -72,7 +72,7 @@ pub enum HeartbeatMessage {
 
 /// A handle to the [`HeartbeatActor`], which stays valid when the actor restarts.
 #[derive(Clone, Debug, Default)]
-pub struct HeartbeatHandle(pub Seat<HeartbeatMessage>);
+pub struct HeartbeatHandle(pub ActorSlot<HeartbeatMessage>);
 
 impl HeartbeatHandle {
     /// Reports to the metadata leader that this node is about to stop, so that the node gets no new chunks or repair
@@ -218,7 +218,7 @@ impl HeartbeatArguments {
             (registered.settings.heartbeat_interval(), Instant::now(), false);
         let (mut is_leaving, mut waiting) = (false, Vec::new());
         // True if repair may have replaced copies of this node. The time before its start is unknown.
-        let mut was_away = true;
+        let mut was_offline = true;
         loop {
             let began = Instant::now();
             let heartbeat = self.heartbeat(registered, position, is_leaving, &deletion, &probes);
@@ -233,8 +233,8 @@ impl HeartbeatArguments {
                     if std::mem::take(&mut is_cut_off) {
                         tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
                     }
-                    was_away |= answered.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
-                    if *reply.lacks_chunks && std::mem::take(&mut was_away) {
+                    was_offline |= answered.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
+                    if *reply.lacks_chunks && std::mem::take(&mut was_offline) {
                         self.scrub.take_inventory();
                     }
                     (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
@@ -367,7 +367,7 @@ impl HeartbeatArguments {
             unknown_chunks,
             unknown_bytes,
             backup_bytes: self.backups.bytes(),
-            lacks_room_for_backup: self.backups.lacks_room(),
+            lacks_space_for_backup: self.backups.lacks_space(),
             is_unchecked: !self.scrub.is_checked(),
             ..self.load()
         };
@@ -406,7 +406,7 @@ impl HeartbeatArguments {
         self.node.store.hold_space_for_backup(reply.backup_bytes);
         match reply.backup_age_max_ms {
             Some(age) => self.backups.wanted(Duration::from_millis(age)),
-            None => self.backups.set_lacks_room(false),
+            None => self.backups.set_lacks_space(false),
         }
         for order in reply.orders {
             if order.mark < *newest_order {

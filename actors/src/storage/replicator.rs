@@ -26,7 +26,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
 use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
 use dfs_engine::chunk_store::RecordKey;
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
@@ -57,7 +57,7 @@ pub enum ReplicatorMessage {
 #[derive(Clone, Debug)]
 pub struct ReplicatorHandle {
     /// The reference through which messages reach the actor.
-    pub seat: Seat<ReplicatorMessage>,
+    pub slot: ActorSlot<ReplicatorMessage>,
     pending: Arc<AtomicU64>,
     /// The ordered copies that are running, each with its target.
     copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
@@ -68,7 +68,7 @@ pub struct ReplicatorHandle {
 impl Default for ReplicatorHandle {
     fn default() -> ReplicatorHandle {
         let repair_share = Arc::new(ClusterSettings::default().repair_share.into());
-        ReplicatorHandle { seat: Seat::default(), pending: Arc::default(), copying: Arc::default(), repair_share }
+        ReplicatorHandle { slot: ActorSlot::default(), pending: Arc::default(), copying: Arc::default(), repair_share }
     }
 }
 
@@ -104,7 +104,7 @@ impl ReplicatorHandle {
     }
 
     fn add(&self, copy: QueuedCopy) {
-        if self.seat.cast(ReplicatorMessage::Add(copy)).is_err() {
+        if self.slot.cast(ReplicatorMessage::Add(copy)).is_err() {
             tracing::warn!("dropped a queued copy because the replicator is restarting; repair will make it");
         }
     }

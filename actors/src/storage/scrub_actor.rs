@@ -18,7 +18,7 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::task::TaskName;
 use dfs_core::wire::membership::InventoryRecord;
 use dfs_engine::chunk_store::{RecordKey, StoreError, StoredChunk};
-use dfs_supervision::seat::Seat;
+use dfs_supervision::slot::ActorSlot;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
@@ -56,7 +56,7 @@ pub struct UnknownChunks {
 #[derive(Clone, Debug)]
 pub struct ScrubHandle {
     /// The reference to the actor.
-    pub seat: Seat<ScrubMessage>,
+    pub slot: ActorSlot<ScrubMessage>,
     /// The chunks whose ids the metadata has not given out.
     unknown: Arc<Mutex<UnknownChunks>>,
     /// The last value of [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
@@ -75,7 +75,7 @@ impl Default for ScrubHandle {
     fn default() -> ScrubHandle {
         let period_ms = Arc::new(ClusterSettings::default().scrub_period_ms.into());
         ScrubHandle {
-            seat: Seat::default(),
+            slot: ActorSlot::default(),
             unknown: Arc::default(),
             discarded_before: Arc::default(),
             period_ms,

@@ -9,7 +9,7 @@
 //! - [`copy`]: sends a stored chunk to another storage node.
 //! - [`read`]: sends the bytes of a stored chunk to a client.
 //! - [`read_back`]: verifies the checksum of a stored chunk.
-//! - [`rebuild`]: computes members of a stripe from others.
+//! - [`rebuild`]: computes shards of a stripe from others.
 //! - [`check`]: verifies stored chunks for a client.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
 //!

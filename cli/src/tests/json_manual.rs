@@ -11,8 +11,8 @@ use crate::view::json::line;
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
     BucketReport, CredentialReport, DeletedListReport, DiagnosisReport, DirectoryStatReport, EntryReport, EventReport,
-    FileReport, FsckReport, GiveUpReport, GrantReport, GroupMembersReport, InvitationReport, KeeperUsageReport,
-    LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport,
+    FileReport, FsckReport, GiveUpReport, GrantReport, GroupMembersReport, InvitationReport, LeaderlessReport,
+    ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport, ReferenceUsageReport,
     SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
     UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
 };
@@ -113,7 +113,7 @@ fn sections() -> Vec<Section> {
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
         Section::new("df").prints::<SpaceReport>("One object."),
         Section::new("du").prints::<UsageReport>("One line per directory, each after those below it."),
-        Section::new("du --keepers").prints::<KeeperUsageReport>("One line per name and kind of keeper."),
+        Section::new("du --keepers").prints::<ReferenceUsageReport>("One line per name and kind of keeper."),
         Section::new("quota").prints::<QuotaReport>("One line per quota."),
         Section::new("verify")
             .prints::<VerifyReport>("One object. After an error or an interruption, it has the results so far."),

@@ -150,8 +150,8 @@ pub fn labelled(values: impl IntoIterator<Item = (&'static str, String)>) -> Str
     values.into_iter().map(entry).collect()
 }
 
-/// Returns a number of keepers, such as `2 older versions`.
-pub fn counted(kind: dfs_core::wire::metadata::KeeperKind, number: u64) -> String {
+/// Returns a number of references, such as `2 older versions`.
+pub fn counted(kind: dfs_core::wire::metadata::ReferenceKind, number: u64) -> String {
     let (one, several) = kind.words();
     count(number, one, several)
 }

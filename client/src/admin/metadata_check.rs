@@ -1,16 +1,16 @@
-//! Finds the files and other keepers that lack live copies, from the metadata alone, and recomputes the sums of usage.
+//! Finds the files and other references that lack live copies, from the metadata alone, and recomputes the sums of usage.
 
 use super::Admin;
 use crate::error::ClientError;
 use crate::failure::{Failure, FailureKind};
-use crate::report::{FsckReport, KeepersAtRisk, unchecked_nodes};
+use crate::report::{FsckReport, ReferencesAtRisk, unchecked_nodes};
 use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use std::collections::BTreeSet;
 
-/// Maximum number of keepers in each list.
+/// Maximum number of references in each list.
 const FILES_MAX: usize = 1_000_000;
 
 /// The result of [`Admin::check_metadata`].
@@ -18,10 +18,10 @@ const FILES_MAX: usize = 1_000_000;
 pub struct MetadataCheck {
     /// The sums over all chunks that raise an alarm.
     pub totals: ChunkTotals,
-    /// The keepers at risk that count in `totals`.
-    pub files: KeepersAtRisk,
-    /// The other keepers at risk, such as the trash.
-    pub others: KeepersAtRisk,
+    /// The references at risk that count in `totals`.
+    pub files: ReferencesAtRisk,
+    /// The other references at risk, such as the trash.
+    pub others: ReferencesAtRisk,
     /// The storage nodes whose copies count although they may be missing.
     pub unchecked_nodes: Vec<String>,
     /// The directories whose recorded usage is wrong. Absent unless the caller is an administrator.
@@ -31,7 +31,7 @@ pub struct MetadataCheck {
 impl Admin {
     /// Checks the whole cluster. With `only_unavailable`, the lists have only what cannot be read now.
     pub async fn check_metadata(&self, only_unavailable: bool) -> Result<MetadataCheck, ClientError> {
-        let (mut files, mut others) = (KeepersAtRisk::new(), KeepersAtRisk::new());
+        let (mut files, mut others) = (ReferencesAtRisk::new(), ReferencesAtRisk::new());
         let add = |file: FileAtRisk, is_counted: bool| {
             let list = if is_counted { &mut files } else { &mut others };
             if list.len() < FILES_MAX && (file.totals.unavailable > 0 || !only_unavailable) {
@@ -51,7 +51,7 @@ impl Admin {
 }
 
 impl MetadataCheck {
-    /// True if a list has reached its limit of a million keepers.
+    /// True if a list has reached its limit of a million references.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.files.len().max(self.others.len()) == FILES_MAX

@@ -5,7 +5,7 @@ use crate::error::{ClientError, Subject};
 use crate::failure::{Failure, FailureKind};
 use crate::joining::Joining;
 use dfs_core::capacity::{self, NodeSpace};
-use dfs_core::erasure::{MEMBERS, SpreadLimit, SpreadShortage};
+use dfs_core::erasure::{SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -30,14 +30,14 @@ pub struct DrainProgress {
     pub node: StorageNodeInfo,
     /// The chunks on the node, with the copies that they have elsewhere.
     pub left: ChunkTotals,
-    /// Some of the keepers with chunks to move.
+    /// Some of the references with chunks to move.
     pub files: Vec<FileAtRisk>,
-    /// Some of the keepers that need more copies than `staying` nodes can have. The drain cannot end while there is one.
+    /// Some of the references that need more copies than `staying` nodes can have. The drain cannot end while there is one.
     pub oversized: Vec<FileAtRisk>,
     /// Number of storage nodes that are not draining.
     pub staying: usize,
     /// True while the node may have chunks of open uploads that it reports with its next heartbeat. Also true while it is
-    /// suspect, and has the only copies of keepers that are given up: these are lost only if it is dead.
+    /// suspect, and has the only copies of references that are given up: these are lost only if it is dead.
     pub awaits_heartbeat: bool,
 }
 
@@ -87,7 +87,7 @@ impl Admin {
         let all = self.nodes().await?.storage;
         let others = all.iter().filter(|info| info.mode.stays() && !nodes.contains(&info.address.node));
         let others = Vec::from_iter(others.map(|info| info.location.domains()));
-        if SpreadLimit::of(others.iter().copied()).members_on(others.iter().copied()) < MEMBERS
+        if SpreadLimit::of(others.iter().copied()).shards_on(others.iter().copied()) < SHARDS
             && let Some(shortage) = SpreadShortage::of(&others)
             && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
         {
@@ -101,7 +101,7 @@ impl Admin {
     ///
     /// # Errors
     /// They have not, or the cluster cannot be asked.
-    pub async fn check_room(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+    pub async fn check_space(&self, nodes: &[NodeId]) -> Result<(), Failure> {
         self.check_stripes_fit(nodes).await?;
         let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
         let space = |info: &StorageNodeInfo| {
@@ -109,7 +109,7 @@ impl Admin {
         };
         let staying = all.iter().filter(|info| info.mode.stays());
         let before = staying.filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node));
-        let Some(lacking) = capacity::lacking_room(before.filter_map(space).collect(), nodes, replication) else {
+        let Some(lacking) = capacity::lacking_space(before.filter_map(space).collect(), nodes, replication) else {
             return Ok(());
         };
         let message = format!("the other disks lack about {lacking} for the data, so nothing was changed");

@@ -117,7 +117,7 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             let remedy = about_first(nodes, summary, "check the disk, or drain the node", "drain");
             (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
         }
-        Reported::NoRoomForBackup(nodes) => (
+        Reported::NoSpaceForBackup(nodes) => (
             format!("a backup of the metadata does not fit on {}, and freeing space needs one", storage_names(nodes, summary)),
             advise("make room on these disks"),
         ),
@@ -382,8 +382,8 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     let stuck = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
     let reason = stuck.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
     let is_all_up = summary.storage_alive == summary.storage_nodes;
-    let needs_room = reason.map_or(summary.repair.copies_under_way == 0, |reason| reason != WaitReason::NoSource);
-    if summary.has(ProblemKind::StorageDisksFull) && is_all_up && needs_room {
+    let needs_space = reason.map_or(summary.repair.copies_under_way == 0, |reason| reason != WaitReason::NoSource);
+    if summary.has(ProblemKind::StorageDisksFull) && is_all_up && needs_space {
         let remedy = free_space(summary);
         return Remedy { advice: format!("disks are full, and repair needs room: {}", remedy.advice), ..remedy };
     }

@@ -130,7 +130,7 @@ async fn race_once(
         }
         let may_add = |reason, late: &[NodeId], next: NodeId| match reason {
             ExtraRead::Hedge => {
-                has_room(running.len(), &mut further, budget, length)
+                has_space(running.len(), &mut further, budget, length)
                     && (is_better(&client.peer_health.ranks(), late, next) || client.hedging.spend())
             }
             ExtraRead::Rescue if client.peer_health.others_serve_within(late, client.settings.read_patience) => true,
@@ -144,7 +144,7 @@ async fn race_once(
             RaceStep::AllFailed => return None,
             RaceStep::Wait(until) => until.into_iter().chain(comparison.ends()).min(),
             RaceStep::Start(replica) => {
-                if !has_room(running.len(), &mut further, budget, length)
+                if !has_space(running.len(), &mut further, budget, length)
                     && let Some((node, (_, stop))) = race.least_active().and_then(|node| running.remove_entry(&node))
                 {
                     stop.abort();
@@ -245,7 +245,7 @@ fn watch(race: &mut Race, running: &Running) {
 
 /// Makes sure that memory is reserved for one more read of `length` bytes, in addition to the `running` ones. Returns
 /// false if too little is free. `further` holds the memory of all reads but the first.
-fn has_room(running: usize, further: &mut Vec<MemoryPermit>, budget: &MemoryBudget, length: u32) -> bool {
+fn has_space(running: usize, further: &mut Vec<MemoryPermit>, budget: &MemoryBudget, length: u32) -> bool {
     if running > further.len() {
         further.extend(budget.try_take(length as usize));
     }

@@ -31,13 +31,13 @@ pub(super) struct Location {
 /// A pseudo node in a chunk's list of replicas. Reading from it decodes the chunk, so decoding races against the real replicas.
 pub(super) const STRIPE: NodeId = NodeId(u64::MAX);
 
-/// Where the other members of the stripe of a chunk are.
+/// Where the other shards of the stripe of a chunk are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StripeLocation {
     pub(super) stripe: Stripe,
-    /// The member number of the wanted chunk.
-    pub(super) member: usize,
-    /// The other members that have a copy, with their numbers, in the order in which to try them.
+    /// The shard number of the wanted chunk.
+    pub(super) shard: usize,
+    /// The other shards that have a copy, with their numbers, in the order in which to try them.
     pub(super) others: Vec<(usize, Location)>,
 }
 
@@ -112,17 +112,17 @@ impl Locations {
         let Some(parity) = group.parity.as_ref().filter(|parity| parity.shape.is_sound()) else {
             return Some(location);
         };
-        let (stripe, member) = parity.shape.stripe_of(index);
+        let (stripe, shard) = parity.shape.stripe_of(index);
         let other =
             |it| Some((it, self.find_copies(group, stripe.chunk(it), ranks).filter(|it| !it.replicas.is_empty())?));
-        let mut others = Vec::from_iter(stripe.members().filter(|it| *it != member).filter_map(other));
+        let mut others = Vec::from_iter(stripe.shards().filter(|it| *it != shard).filter_map(other));
         let rank = |(node, _): &Replica| ranks.get(node).copied().unwrap_or_default();
         others.sort_by_key(|(_, location)| location.replicas.first().map(rank));
-        if others.len() >= stripe.members_needed() {
+        if others.len() >= stripe.shards_needed() {
             // Rank decoding after slow nodes and before failed ones: its four reads cost more than one slow read, but less than a timeout.
             let place = location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
             location.replicas.insert(place, (STRIPE, None));
-            location.stripe = Some(Box::new(StripeLocation { stripe, member, others }));
+            location.stripe = Some(Box::new(StripeLocation { stripe, shard, others }));
         }
         Some(location)
     }

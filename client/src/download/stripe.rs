@@ -1,9 +1,9 @@
-//! Computes a part of a chunk from the other members of its stripe, when its own copies do not respond.
+//! Computes a part of a chunk from the other shards of its stripe, when its own copies do not respond.
 //!
 //! The bytes are checked like those of a replica: against the block digests of the chunk. The parity stores these digests, which must match
 //! the checksum of the chunk in the metadata. The part is decoded in quarters, so that its inputs take no more memory than it does.
 //!
-//! With one chunk missing, a stripe still has a spare member. The spare is read too if another member fails or is silent.
+//! With one chunk missing, a stripe still has a spare shard. The spare is read too if another shard fails or is silent.
 
 use super::fetch::{ReadTarget, is_fault_of_node, is_lasting};
 use super::locations::{Location, StripeLocation};
@@ -12,7 +12,7 @@ use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::erasure::{self, DATA_MEMBERS, MEMBERS, Stripe};
+use dfs_core::erasure::{self, DATA_SHARDS, SHARDS, Stripe};
 use dfs_core::limit::{BLOCK_BYTES, PEER_BACKOFF};
 use dfs_core::range::ChunkSpan;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -22,11 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Maximum number of tries for one span of a member. The connection to a node that has just restarted fails once or twice.
+/// Maximum number of tries for one span of a shard. The connection to a node that has just restarted fails once or twice.
 const TRIES_MAX: u32 = 4;
 
-/// A member of the stripe, with its number.
-type Member<'l> = &'l (usize, Location);
+/// A shard of the stripe, with its number.
+type Shard<'l> = &'l (usize, Location);
 
 /// One attempt to decode.
 struct Decoding<'d> {
@@ -34,21 +34,21 @@ struct Decoding<'d> {
     target: ReadTarget,
     stripe: Stripe,
     progress: &'d Arc<ReadProgress>,
-    /// The time without progress after which a further member is read.
+    /// The time without progress after which a further shard is read.
     patience: Duration,
 }
 
-/// Decodes the part of `target`, whose chunk has this `checksum`. A member that is silent for the time `patience` is late.
+/// Decodes the part of `target`, whose chunk has this `checksum`. A shard that is silent for the time `patience` is late.
 pub(super) async fn decode_part(
     client: &ClientContext,
     (target, checksum): (ReadTarget, Digest),
     location: &StripeLocation,
     (progress, patience): (&Arc<ReadProgress>, Duration),
 ) -> Result<Bytes, TransferFailure> {
-    let (&StripeLocation { stripe, member: wanted, .. }, blocks) = (location, target.blocks());
+    let (&StripeLocation { stripe, shard: wanted, .. }, blocks) = (location, target.blocks());
     let decoding = Decoding { client, target, stripe, progress, patience };
-    let (mut members, end) = (Vec::from_iter(&location.others), blocks.offset + blocks.length);
-    let step = blocks.length.div_ceil(DATA_MEMBERS as u32).next_multiple_of(BLOCK_BYTES);
+    let (mut shards, end) = (Vec::from_iter(&location.others), blocks.offset + blocks.length);
+    let step = blocks.length.div_ceil(DATA_SHARDS as u32).next_multiple_of(BLOCK_BYTES);
     let (mut decoded, mut sums) = (BytesMut::with_capacity(blocks.length as usize), None);
     for start in (blocks.offset..end).step_by(step as usize) {
         let span = start..end.min(start + step);
@@ -58,7 +58,7 @@ pub(super) async fn decode_part(
                 None => decoding.read_sums(location, checksum).await,
             }
         };
-        let (inputs, known) = tokio::try_join!(biased; decoding.read_inputs(&mut members, span.clone()), read_sums)?;
+        let (inputs, known) = tokio::try_join!(biased; decoding.read_inputs(&mut shards, span.clone()), read_sums)?;
         let work = move || {
             let bytes = erasure::decode(stripe, inputs.each_ref().map(Option::as_deref), wanted, span.len())?;
             known.are_blocks_at(start, &bytes).then_some((bytes, known))
@@ -74,37 +74,37 @@ pub(super) async fn decode_part(
 }
 
 impl Decoding<'_> {
-    /// Reads a span from as many members as decoding needs. Moves the members that delivered it to the front of `members`.
+    /// Reads a span from as many shards as decoding needs. Moves the shards that delivered it to the front of `shards`.
     async fn read_inputs(
         &self,
-        members: &mut [Member<'_>],
+        shards: &mut [Shard<'_>],
         span: Range<u32>,
-    ) -> Result<[Option<Bytes>; MEMBERS], TransferFailure> {
-        let of_member = |member| span.start..span.end.min(self.stripe.coded_length(member));
-        let inputs = self.read_some(members, self.stripe.members_needed(), of_member).await?;
-        members.sort_by_key(|(member, _)| inputs[*member].is_none());
+    ) -> Result<[Option<Bytes>; SHARDS], TransferFailure> {
+        let of_shard = |shard| span.start..span.end.min(self.stripe.coded_length(shard));
+        let inputs = self.read_some(shards, self.stripe.shards_needed(), of_shard).await?;
+        shards.sort_by_key(|(shard, _)| inputs[*shard].is_none());
         Ok(inputs)
     }
 
     /// Reads the block digests of the wanted chunk from the end of a parity chunk.
     async fn read_sums(&self, location: &StripeLocation, checksum: Digest) -> Result<ChunkSums, TransferFailure> {
-        let parity = Vec::from_iter(location.others.iter().filter(|(member, _)| *member >= DATA_MEMBERS));
-        let found = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.member)).await?;
+        let parity = Vec::from_iter(location.others.iter().filter(|(shard, _)| *shard >= DATA_SHARDS));
+        let found = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
         let digests = found.iter().flatten().flat_map(|bytes| bytes.as_chunks().0).copied().map(Digest).collect();
         let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
         if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) }
     }
 
-    /// Reads the spans of `needed` of these members, and prefers the first ones. Returns the bytes by the numbers of the members.
+    /// Reads the spans of `needed` of these shards, and prefers the first ones. Returns the bytes by the numbers of the shards.
     async fn read_some(
         &self,
-        members: &[Member<'_>],
+        shards: &[Shard<'_>],
         needed: usize,
         span: impl Fn(usize) -> Range<u32>,
-    ) -> Result<[Option<Bytes>; MEMBERS], TransferFailure> {
-        let mut waiting = VecDeque::from_iter(members.iter().map(|member| (*member, 0)));
+    ) -> Result<[Option<Bytes>; SHARDS], TransferFailure> {
+        let mut waiting = VecDeque::from_iter(shards.iter().map(|shard| (*shard, 0)));
         let (mut reads, mut running) = (FuturesUnordered::new(), BTreeMap::<usize, Arc<ReadProgress>>::new());
-        let (mut found, mut missing) = (<[Option<Bytes>; MEMBERS]>::default(), needed);
+        let (mut found, mut missing) = (<[Option<Bytes>; SHARDS]>::default(), needed);
         let (stopwatch, mut failure) = (self.progress.stopwatch(), TransferFailure::NoAddress);
         while missing > 0 {
             if running.len() + waiting.len() < missing {
@@ -113,29 +113,29 @@ impl Decoding<'_> {
             let (now, late_at) = (stopwatch.now(), running.values().map(|read| read.last() + self.patience));
             let in_time = Vec::from_iter(late_at.filter(|late_at| *late_at > now));
             if in_time.len() < missing
-                && let Some((member, tries)) = waiting.pop_front()
+                && let Some((shard, tries)) = waiting.pop_front()
             {
-                let (progress, span) = (Arc::new(ReadProgress::part_of(self.progress)), span(member.0));
-                running.insert(member.0, Arc::clone(&progress));
+                let (progress, span) = (Arc::new(ReadProgress::part_of(self.progress)), span(shard.0));
+                running.insert(shard.0, Arc::clone(&progress));
                 reads.push(async move {
                     if tries > 0 {
                         sleep(PEER_BACKOFF.after(tries, self.client.world.entropy.number())).await;
                     }
-                    (member, tries + 1, self.read(member, span, progress).await)
+                    (shard, tries + 1, self.read(shard, span, progress).await)
                 });
                 continue;
             }
             let next_check = in_time.into_iter().min().filter(|_| !waiting.is_empty());
-            let (member, tries, outcome) = tokio::select! {
+            let (shard, tries, outcome) = tokio::select! {
                 biased;
                 Some(ended) = reads.next() => ended,
                 () = stopwatch.sleep_until(next_check.unwrap_or(now)), if next_check.is_some() => continue,
             };
-            running.remove(&member.0);
+            running.remove(&shard.0);
             match outcome {
-                Ok(bytes) => (found[member.0], missing) = (Some(bytes), missing - 1),
+                Ok(bytes) => (found[shard.0], missing) = (Some(bytes), missing - 1),
                 Err(error) => {
-                    waiting.extend((tries < TRIES_MAX && !is_lasting(&error)).then_some((member, tries)));
+                    waiting.extend((tries < TRIES_MAX && !is_lasting(&error)).then_some((shard, tries)));
                     failure = error;
                 }
             }
@@ -143,10 +143,10 @@ impl Decoding<'_> {
         Ok(found)
     }
 
-    /// Reads a span of one member from the first of its holders that delivers it. The span is empty past the end of the member.
+    /// Reads a span of one shard from the first of its holders that delivers it. The span is empty past the end of the shard.
     async fn read(
         &self,
-        (member, location): Member<'_>,
+        (shard, location): Shard<'_>,
         span: Range<u32>,
         progress: Arc<ReadProgress>,
     ) -> Result<Bytes, TransferFailure> {
@@ -155,7 +155,7 @@ impl Decoding<'_> {
         }
         let index = location.chunk.index;
         let part = ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
-        let target = ReadTarget { index, chunk_length: self.stripe.length(*member), part, ..self.target };
+        let target = ReadTarget { index, chunk_length: self.stripe.length(*shard), part, ..self.target };
         let mut failure = TransferFailure::NoAddress;
         for replica in &location.replicas {
             match Box::pin(read_replica(self.client, target, location, *replica, Arc::clone(&progress))).await {

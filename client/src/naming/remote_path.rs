@@ -8,8 +8,8 @@ use crate::failure::{Failure, FailureKind, where_to_look};
 use crate::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use crate::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes};
 use dfs_core::name::InvalidName;
-use dfs_core::wire::metadata::KeeperNames;
 use dfs_core::wire::metadata::ListEntry;
+use dfs_core::wire::metadata::ReferenceNames;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
@@ -217,11 +217,11 @@ impl Selection {
 }
 
 impl RemotePath {
-    /// Returns the file or directory that this path names, if it has only keepers other than files.
+    /// Returns the file or directory that this path names, if it has only references other than files.
     pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
         for selection in self.selections() {
-            let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
-            if client.tree().keepers(names).next().await?.is_some() {
+            let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
+            if client.tree().references(names).next().await?.is_some() {
                 return Ok(Some(selection));
             }
         }

@@ -1,7 +1,7 @@
 //! The report about erasure coding.
 
 use super::moment::span;
-use dfs_core::erasure::{CodingObstacle, CodingTotals, MEMBERS, Margin, SpreadLimit, SpreadShortage, Unsuitable};
+use dfs_core::erasure::{CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage, Unsuitable};
 use dfs_core::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
@@ -65,7 +65,7 @@ pub fn coding_shortage(nodes: &[StorageNodeInfo]) -> Option<SpreadShortage> {
 #[must_use]
 pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
     let limit = SpreadLimit::of(staying(nodes).into_iter()).one_per_host();
-    if limit.members_on(staying(nodes).into_iter()) == MEMBERS { 2 } else { 1 }
+    if limit.shards_on(staying(nodes).into_iter()) == SHARDS { 2 } else { 1 }
 }
 
 /// Describes how many more disks or hosts a chunk can lose.

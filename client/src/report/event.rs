@@ -83,7 +83,7 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } | Decision::BucketOwnerSet { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
         Decision::Purged { .. } => "purge",
-        Decision::RedundancySet { .. } | Decision::KeeperGivenUp { .. } => "redundancy",
+        Decision::RedundancySet { .. } | Decision::ReferenceAbandoned { .. } => "redundancy",
     }
 }
 
@@ -166,7 +166,7 @@ fn sentence(decision: &Decision) -> String {
             format!("{by} has {} the access key {id} for {user}", if *is_imported { "imported" } else { "created" })
         }
         Decision::AccessKeyRevoked { by, id, user } => format!("{by} has revoked the access key {id} of {user}"),
-        Decision::KeeperGivenUp { by, place, role, others } => {
+        Decision::ReferenceAbandoned { by, place, role, others } => {
             let others =
                 if *others > 0 { format!(" and {}", count(*others, "other", "others")) } else { String::new() };
             format!("{by} has given up {place}{}{others}, whose bytes are lost", role.suffix())

@@ -1,6 +1,6 @@
 //! The report about files that lack replicas, according to the metadata.
 
-use super::KeeperReport;
+use super::ReferenceReport;
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The sums over each keeper's blobs, keyed by the keeper's display text.
-pub type KeepersAtRisk = BTreeMap<String, FileAtRisk>;
+/// The sums over each reference's blobs, keyed by the reference's display text.
+pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
 
 /// The chunks of the cluster, and the files whose chunks are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -42,7 +42,7 @@ impl FsckReport {
     #[must_use]
     pub fn new(
         totals: ChunkTotals,
-        [files, others]: [&KeepersAtRisk; 2],
+        [files, others]: [&ReferencesAtRisk; 2],
         truncated: bool,
         unchecked_nodes: &[String],
         wrong_usage: Option<&BTreeSet<InodeId>>,
@@ -68,7 +68,7 @@ pub struct FileAtRiskReport {
     pub name: FileName,
     /// What it is. All its fields are null at format level 1.
     #[serde(flatten)]
-    pub keeper: KeeperReport,
+    pub reference: ReferenceReport,
     /// True if an administrator has given it up.
     pub given_up: bool,
     /// Its chunks at risk.
@@ -79,8 +79,8 @@ pub struct FileAtRiskReport {
 impl From<&FileAtRisk> for FileAtRiskReport {
     fn from(file: &FileAtRisk) -> FileAtRiskReport {
         FileAtRiskReport {
-            name: file.keeper().map_or(&file.name, |keeper| &keeper.name).clone(),
-            keeper: file.keeper().map(|keeper| keeper.role.into()).unwrap_or_default(),
+            name: file.reference().map_or(&file.name, |reference| &reference.name).clone(),
+            reference: file.reference().map(|reference| reference.role.into()).unwrap_or_default(),
             given_up: file.is_given_up(),
             at_risk: file.totals.into(),
         }

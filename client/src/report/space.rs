@@ -1,21 +1,22 @@
-//! The use of space: of the whole cluster, and by each kind of keeper.
+//! The use of space: of the whole cluster, and by each kind of reference.
 
 use crate::failure::{Failure, FailureKind};
 use crate::{NameBytes, Tree};
 use dfs_core::unit::ByteCount;
 use dfs_core::unit::count;
-use dfs_core::wire::metadata::{ClusterSummary, KeeperKind, KeeperNames, QuotaEffect, Usage};
+use dfs_core::wire::metadata::{ClusterSummary, QuotaEffect, ReferenceKind, ReferenceNames, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// What the keepers of one kind store below a directory.
+/// What the references of one kind store below a directory.
 #[derive(Debug, Serialize, JsonSchema)]
-pub struct KeeperUsageReport {
+pub struct ReferenceUsageReport {
     /// The whole name of the directory or file.
     pub name: String,
     /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
-    pub keeper: &'static str,
-    /// Number of keepers of this kind.
+    #[serde(rename = "keeper")]
+    pub reference: &'static str,
+    /// Number of references of this kind.
     pub count: u64,
     /// The size of their blobs, without replicas. A blob that several share counts for each.
     pub stored_bytes: u64,
@@ -26,21 +27,25 @@ pub struct KeeperUsageReport {
     pub words: &'static str,
 }
 
-/// Lists the keepers with these names, and returns the sums of each kind. `files` is the usage of the named files.
-pub async fn keeper_usage(tree: &Tree, names: KeeperNames, files: &Usage) -> Result<Vec<KeeperUsageReport>, Failure> {
-    let mut sums = KeeperKind::ALL.map(|kind| empty(&names.prefix, kind));
-    let named = &mut sums[KeeperKind::File as usize];
+/// Lists the references with these names, and returns the sums of each kind. `files` is the usage of the named files.
+pub async fn reference_usage(
+    tree: &Tree,
+    names: ReferenceNames,
+    files: &Usage,
+) -> Result<Vec<ReferenceUsageReport>, Failure> {
+    let mut sums = ReferenceKind::ALL.map(|kind| empty(&names.prefix, kind));
+    let named = &mut sums[ReferenceKind::File as usize];
     (named.count, named.stored_bytes) = (files.files, files.stored_bytes);
-    let mut listing = tree.keepers(names);
+    let mut listing = tree.references(names);
     while let Some(listed) = listing.next().await? {
         let bytes = match listed.stored_bytes {
             Some(bytes) => bytes,
             None if listed.may_read => tree.kept_blobs(&listed).await?.iter().flatten().map(|blob| blob.size).sum(),
             None => 0,
         };
-        // Skip a keeper without blobs of its own: if a change displaces only a part of a blob, the blob stays with its file.
+        // Skip a reference without blobs of its own: if a change displaces only a part of a blob, the blob stays with its file.
         if listed.stored_bytes.is_some() || bytes > 0 {
-            let sum = &mut sums[listed.keeper.role.kind() as usize];
+            let sum = &mut sums[listed.reference.role.kind() as usize];
             (sum.count, sum.stored_bytes) = (sum.count + 1, sum.stored_bytes.saturating_add(bytes));
         }
     }
@@ -51,14 +56,14 @@ pub async fn keeper_usage(tree: &Tree, names: KeeperNames, files: &Usage) -> Res
     Ok(sums.into())
 }
 
-fn empty(name: &NameBytes, kind: KeeperKind) -> KeeperUsageReport {
+fn empty(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
     let quota = match kind.quota_effect() {
         QuotaEffect::Used => "used",
         QuotaEffect::Reserved => "reserved",
         QuotaEffect::Exempt => "exempt",
     };
     let name = name.or_root().to_string();
-    KeeperUsageReport { name, keeper: kind.key(), count: 0, stored_bytes: 0, quota, words: kind.words().1 }
+    ReferenceUsageReport { name, reference: kind.key(), count: 0, stored_bytes: 0, quota, words: kind.words().1 }
 }
 
 /// The output of `df`.
@@ -81,8 +86,9 @@ pub struct SpaceReport {
     pub snapshot_bytes: u64,
     /// The size of the data that is erasure coded.
     pub coded_bytes: u64,
-    /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
-    pub keepers: Option<Vec<KeeperUsageReport>>,
+    /// What each kind of reference stores, as far as the caller may list it. Null without `--keepers`.
+    #[serde(rename = "keepers")]
+    pub references: Option<Vec<ReferenceUsageReport>>,
 }
 
 impl SpaceReport {
@@ -126,7 +132,7 @@ impl From<ClusterSummary> for SpaceReport {
             restorable_bytes: summary.restorable_bytes,
             snapshot_bytes: *summary.snapshot_bytes,
             coded_bytes: summary.coding.map_or(0, |totals| totals.coded_bytes),
-            keepers: None,
+            references: None,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The report about a verification of replicas.
 
-use super::KeeperReport;
+use super::ReferenceReport;
 use crate::verification::{AffectedFile, CopyCounts, VerificationReport};
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::name::FileName;
@@ -14,9 +14,11 @@ pub struct VerifyReport {
     pub files: u64,
     /// Number of older versions, parts, held files, files in the trash or with displaced bytes, and open uploads that were
     /// verified. Null if the metadata leader runs release 0.1.0, which cannot list them.
-    pub other_keepers: Option<u64>,
+    #[serde(rename = "other_keepers")]
+    pub other_references: Option<u64>,
     /// Number of those that were skipped, because the caller may not read them.
-    pub denied_keepers: u64,
+    #[serde(rename = "denied_keepers")]
+    pub denied_references: u64,
     /// Number of files that others deleted meanwhile, and that can no longer be restored.
     pub deleted_files: u64,
     /// The total size of the files whose replicas were checked.
@@ -25,7 +27,7 @@ pub struct VerifyReport {
     pub chunks: u64,
     /// Number of chunks without an intact replica.
     pub lost_chunks: u64,
-    /// Number of further such chunks, whose keepers are given up.
+    /// Number of further such chunks, whose references are given up.
     pub given_up_chunks: u64,
     /// Number of replicas that uploads or repair have yet to make, also in place of those that an earlier `verify` has
     /// reported.
@@ -53,8 +55,8 @@ impl VerifyReport {
         });
         VerifyReport {
             files: found.files,
-            other_keepers: (!found.is_partial).then(|| found.others.values().sum()),
-            denied_keepers: found.denied,
+            other_references: (!found.is_partial).then(|| found.others.values().sum()),
+            denied_references: found.denied,
             given_up_chunks: found.given_up_chunks,
             deleted_files: found.gone,
             file_bytes: found.bytes,
@@ -118,7 +120,7 @@ pub struct AffectedFileReport {
     pub id: Option<InodeId>,
     /// What it is.
     #[serde(flatten)]
-    pub keeper: KeeperReport,
+    pub reference: ReferenceReport,
     /// Number of damaged replicas.
     pub damaged: u64,
     /// Number of replicas that their node does not have.
@@ -134,7 +136,7 @@ impl From<&AffectedFile> for AffectedFileReport {
         AffectedFileReport {
             name: file.name.clone(),
             id: file.inode,
-            keeper: file.role.into(),
+            reference: file.role.into(),
             damaged: file.problems.damaged,
             missing: file.problems.missing,
             not_checked: file.problems.unchecked,

@@ -23,7 +23,7 @@ pub enum WhyReport {
     FileWithoutChunks {
         /// The name of the file, and why it needs no storage node.
         file: Vec<String>,
-        /// The other keepers of its name that lack replicas.
+        /// The other references of its name that lack replicas.
         others: Vec<String>,
     },
     /// A storage node.
@@ -48,8 +48,9 @@ pub enum WhyReport {
 pub struct ChunkAnswer {
     /// The name of the chunk, and how many live replicas it has.
     pub chunk: Vec<String>,
-    /// The first files, older versions and other keepers that need its blob.
-    pub keepers: Vec<String>,
+    /// The first files, older versions and other references that need its blob.
+    #[serde(rename = "keepers")]
+    pub references: Vec<String>,
     /// What its repair waits for; empty if it does not wait.
     pub waits: Vec<String>,
     /// What to do.
@@ -62,10 +63,10 @@ pub struct ChunkAnswer {
 
 impl ChunkAnswer {
     fn parts(&self) -> Vec<(&'static str, &Vec<String>)> {
-        let ChunkAnswer { chunk, keepers, waits, next, nodes, receipts } = self;
+        let ChunkAnswer { chunk, references, waits, next, nodes, receipts } = self;
         vec![
             ("chunk", chunk),
-            ("keepers", keepers),
+            ("keepers", references),
             ("waits", waits),
             ("next", next),
             ("nodes", nodes),

@@ -42,7 +42,7 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
         NodeVerdict::Free => "could take a copy",
         NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
         NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
-        NodeVerdict::NoRoom => "not chosen: its disk is full or has failed",
+        NodeVerdict::NoSpace => "not chosen: its disk is full or has failed",
         NodeVerdict::Unusable => "not chosen in this state",
     }
 }

@@ -6,7 +6,7 @@ use dfs_core::id::{InodeId, NodeId};
 use dfs_core::mask::ChunkMask;
 use dfs_core::name::FileName;
 use dfs_core::wire::chunk::CopyState;
-use dfs_core::wire::metadata::{GroupLocations, KeeperKind, KeeperRole, ParityLocations};
+use dfs_core::wire::metadata::{GroupLocations, ParityLocations, ReferenceKind, ReferenceRole};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub struct Verification(Arc<Mutex<VerificationReport>>);
 pub struct VerificationReport {
     /// Number of files that were verified.
     pub files: u64,
-    /// Number of other keepers that were verified, by their kind.
-    pub others: BTreeMap<KeeperKind, u64>,
+    /// Number of other references that were verified, by their kind.
+    pub others: BTreeMap<ReferenceKind, u64>,
     /// True if the metadata leader runs a release that cannot list these.
     pub is_partial: bool,
     /// Number of them that the caller may not read.
@@ -35,7 +35,7 @@ pub struct VerificationReport {
     pub chunks: u64,
     /// Number of chunks of which no copy is intact. Without repair from another source, their files are damaged.
     pub lost_chunks: u64,
-    /// Number of further such chunks, whose keepers are given up.
+    /// Number of further such chunks, whose references are given up.
     pub given_up_chunks: u64,
     /// Number of copies that uploads or repair have yet to make. Copies of files with several extents are not
     /// counted.
@@ -65,13 +65,13 @@ pub struct CopyCounts {
     pub unchecked: u64,
 }
 
-/// A file or other keeper with damaged or missing copies.
+/// A file or other reference with damaged or missing copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedFile {
     /// The name of the file.
     pub name: FileName,
     /// What it is.
-    pub role: KeeperRole,
+    pub role: ReferenceRole,
     /// Its file; absent for an open upload.
     pub inode: Option<InodeId>,
     /// What is wrong with its copies.
@@ -159,9 +159,15 @@ impl Verification {
         self.0.lock().is_partial = true;
     }
 
-    pub(super) fn add_keeper(&self, name: &FileName, role: KeeperRole, inode: Option<InodeId>, problems: CopyProblems) {
+    pub(super) fn add_reference(
+        &self,
+        name: &FileName,
+        role: ReferenceRole,
+        inode: Option<InodeId>,
+        problems: CopyProblems,
+    ) {
         let mut report = self.0.lock();
-        if role == KeeperRole::File {
+        if role == ReferenceRole::File {
             report.files += 1;
         } else {
             *report.others.entry(role.kind()).or_default() += 1;
@@ -287,7 +293,7 @@ impl CheckedGroup {
         }
     }
 
-    /// Like [`CheckedGroup::new`] for a keeper that is given up. Chunks without an intact copy are only counted.
+    /// Like [`CheckedGroup::new`] for a reference that is given up. Chunks without an intact copy are only counted.
     pub(super) fn without_lost(
         group: &GroupLocations,
         mut holders: Vec<CheckedHolder>,
@@ -370,7 +376,8 @@ mod tests {
         let verification = Verification::default();
         for state in [GOOD, None, Some(CopyState::Damaged)] {
             let problems = checked(&[[state]]).problems();
-            (0..AFFECTED_FILES_MAX).for_each(|_| verification.add_keeper(&name, KeeperRole::File, None, problems));
+            (0..AFFECTED_FILES_MAX)
+                .for_each(|_| verification.add_reference(&name, ReferenceRole::File, None, problems));
         }
         let report = verification.report();
         assert_eq!((report.files, report.affected_files, report.affected.len()), (3000, 1000, 1000));

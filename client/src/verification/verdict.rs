@@ -15,8 +15,8 @@ impl VerificationReport {
         let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
         let others =
             self.others.iter().map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
-        let keepers = count(*files, "file", "files") + &others.collect::<String>();
-        text += &format!("in {keepers} ({}) in {}\n", ByteCount(*bytes), span(took));
+        let references = count(*files, "file", "files") + &others.collect::<String>();
+        text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(took));
         if self.is_partial {
             text +=
                 "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";

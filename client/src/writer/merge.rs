@@ -63,7 +63,7 @@ impl FileMerge {
 }
 
 /// Makes room for a commit that was refused because of the extents in `span`.
-pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: FileSpan) -> Merging<'a> {
+pub(super) fn make_space<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: FileSpan) -> Merging<'a> {
     let client = writer.client;
     let merge = async move {
         let Some(target) = edited(&commit.target) else { return Ok(None) };

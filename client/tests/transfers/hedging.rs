@@ -74,7 +74,7 @@ async fn a_read_that_comes_in_drops_is_overtaken() {
 }
 
 #[tokio::test]
-async fn without_memory_for_one_more_the_one_that_stands_still_makes_room() {
+async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();

@@ -1,6 +1,6 @@
-//! Checks how the copies of a chunk and the other members of its stripe are spread over disks and failure domains.
+//! Checks how the copies of a chunk and the other shards of its stripe are spread over disks and failure domains.
 
-use super::{MEMBERS, PARITY_MEMBERS};
+use super::{PARITY_SHARDS, SHARDS};
 use crate::id::NodeId;
 use crate::location::{DomainKind, Domains};
 use crate::quorum::keeps_spread;
@@ -26,15 +26,15 @@ pub struct Margin {
     pub hosts: u32,
 }
 
-/// Returns the margin of one chunk, or `None` if it cannot be read. `members` has the holders of each member of its stripe, or only those
+/// Returns the margin of one chunk, or `None` if it cannot be read. `shards` has the holders of each shard of its stripe, or only those
 /// of the chunk if it has no parity. `chunk` is its place in that list.
 ///
-/// A chunk with parity is lost when its own copies and all copies of any two other members are lost.
+/// A chunk with parity is lost when its own copies and all copies of any two other shards are lost.
 #[must_use]
-pub fn margin(members: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
-    let others = || (0..members.len()).filter(move |other| *other != chunk);
+pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
+    let others = || (0..shards.len()).filter(move |other| *other != chunk);
     let fewest = |id: fn(&Holder) -> u64| {
-        let count = |lost: &[usize]| BTreeSet::from_iter(lost.iter().flat_map(|it| &members[*it]).map(id)).len() as u32;
+        let count = |lost: &[usize]| BTreeSet::from_iter(lost.iter().flat_map(|it| &shards[*it]).map(id)).len() as u32;
         let pairs =
             others().flat_map(|first| others().filter(move |it| *it > first).map(move |second| (first, second)));
         pairs.map(|(first, second)| count(&[chunk, first, second])).min().unwrap_or_else(|| count(&[chunk]))
@@ -46,14 +46,14 @@ pub fn margin(members: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
 }
 
 /// Returns true if the `holders` of a chunk make its parity unnecessary: it has its `copies`, in as many failure domains as a write needs.
-/// `stripe` has the holders of all members.
+/// `stripe` has the holders of all shards.
 #[must_use]
 pub fn can_replace_stripe(holders: &[Holder], copies: u8, stripe: &[Holder]) -> bool {
     let domains = |holders: &[Holder]| Vec::from_iter(holders.iter().map(|holder| holder.domains));
     holders.len() >= copies.into() && keeps_spread(copies, &domains(stripe), &domains(holders))
 }
 
-/// The most members of a stripe in one zone, in one rack and on one host. A disk has one at most.
+/// The most shards of a stripe in one zone, in one rack and on one host. A disk has one at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpreadLimit([u32; 3]);
 
@@ -62,14 +62,14 @@ pub struct SpreadLimit([u32; 3]);
 pub enum SpreadShortage {
     /// There are only this many disks.
     Disks(usize),
-    /// The `count` domains of this kind can hold only `members` members of a stripe.
+    /// The `count` domains of this kind can hold only `shards` shards of a stripe.
     Domains {
         /// Their kind.
         kind: DomainKind,
         /// Their number.
         count: usize,
-        /// The number of members that they can hold.
-        members: usize,
+        /// The number of shards that they can hold.
+        shards: usize,
     },
 }
 
@@ -79,9 +79,9 @@ impl SpreadLimit {
     /// The limits for zones and racks apply only if the nodes can hold a stripe within them, so that the first disk in a second zone or
     /// rack does not stop repair. If they cannot, there is a [`SpreadShortage`], and no further group is coded.
     pub fn of(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
-        let (SpreadLimit([zone, rack, host]), any) = (SpreadLimit::for_new_stripes(staying.clone()), MEMBERS as u32);
+        let (SpreadLimit([zone, rack, host]), any) = (SpreadLimit::for_new_stripes(staying.clone()), SHARDS as u32);
         let mut limits = [SpreadLimit([zone, rack, host]), SpreadLimit([any, rack, host])].into_iter();
-        limits.find(|limit| limit.members_on(staying.clone()) == MEMBERS).unwrap_or(SpreadLimit([any, any, host]))
+        limits.find(|limit| limit.shards_on(staying.clone()) == SHARDS).unwrap_or(SpreadLimit([any, any, host]))
     }
 
     /// Returns the limit with which a stripe survives the loss of a host, and that of a zone or rack if there are several.
@@ -89,11 +89,11 @@ impl SpreadLimit {
         let first = staying.clone().next();
         SpreadLimit(DomainKind::ALL.map(|kind| {
             let has_several = || staying.clone().any(|node| first.is_some_and(|first| kind.of(first) != kind.of(node)));
-            (if kind == DomainKind::Host || has_several() { PARITY_MEMBERS } else { MEMBERS }) as u32
+            (if kind == DomainKind::Host || has_several() { PARITY_SHARDS } else { SHARDS }) as u32
         }))
     }
 
-    /// Returns the same limit, but with one member on each host.
+    /// Returns the same limit, but with one shard on each host.
     #[must_use]
     pub fn one_per_host(self) -> SpreadLimit {
         SpreadLimit([self.0[0], self.0[1], 1])
@@ -101,15 +101,15 @@ impl SpreadLimit {
 
     /// Returns [`SpreadLimit::one_per_host`] if these nodes can hold a stripe within that, and otherwise this limit.
     #[must_use]
-    pub fn strictest_on(self, with_room: impl Iterator<Item = Domains>) -> SpreadLimit {
-        if self.one_per_host().members_on(with_room) == MEMBERS { self.one_per_host() } else { self }
+    pub fn strictest_on(self, with_space: impl Iterator<Item = Domains>) -> SpreadLimit {
+        if self.one_per_host().shards_on(with_space) == SHARDS { self.one_per_host() } else { self }
     }
 
-    /// Returns how many members of a stripe these nodes can hold. Domains are nested, so the order of the nodes does not matter.
-    pub fn members_on(self, nodes: impl Iterator<Item = Domains>) -> usize {
-        let mut taken = Vec::with_capacity(MEMBERS);
+    /// Returns how many shards of a stripe these nodes can hold. Domains are nested, so the order of the nodes does not matter.
+    pub fn shards_on(self, nodes: impl Iterator<Item = Domains>) -> usize {
+        let mut taken = Vec::with_capacity(SHARDS);
         for node in nodes {
-            if taken.len() == MEMBERS {
+            if taken.len() == SHARDS {
                 break;
             } else if self.allows(node, &taken) {
                 taken.push(node);
@@ -118,37 +118,37 @@ impl SpreadLimit {
         taken.len()
     }
 
-    /// Returns true if a further member can be on `node`. `taken` are the nodes of the others.
+    /// Returns true if a further shard can be on `node`. `taken` are the nodes of the others.
     #[must_use]
     pub fn allows(self, node: Domains, taken: &[Domains]) -> bool {
         node.overlap(taken).0.into_iter().zip(self.0).all(|(others, most)| others < most)
     }
 
-    /// Gives as many members as possible a disk of their own within the limit. `members` has the holders of each, the preferred ones first.
+    /// Gives as many shards as possible a disk of their own within the limit. `shards` has the holders of each, the preferred ones first.
     /// Returns the chosen holder of each.
     #[must_use]
-    pub fn assign(self, members: &[Vec<Holder>]) -> Vec<Option<Holder>> {
-        let mut disks = Vec::from_iter(members.iter().flatten());
+    pub fn assign(self, shards: &[Vec<Holder>]) -> Vec<Option<Holder>> {
+        let mut disks = Vec::from_iter(shards.iter().flatten());
         disks.sort_by_key(|holder| holder.node);
         disks.dedup();
-        let most = self.members_on(disks.into_iter().map(|holder| holder.domains));
-        let mut search = Search { limit: self, members, most, chosen: Vec::new(), best: vec![None; members.len()] };
+        let most = self.shards_on(disks.into_iter().map(|holder| holder.domains));
+        let mut search = Search { limit: self, shards, most, chosen: Vec::new(), best: vec![None; shards.len()] };
         search.extend();
         search.best
     }
 
-    /// Returns true if all members can have a disk of their own within the limit.
+    /// Returns true if all shards can have a disk of their own within the limit.
     #[must_use]
-    pub fn is_met(self, members: &[Vec<Holder>]) -> bool {
-        members.iter().all(|holders| !holders.is_empty()) && self.assign(members).iter().all(Option::is_some)
+    pub fn is_met(self, shards: &[Vec<Holder>]) -> bool {
+        shards.iter().all(|holders| !holders.is_empty()) && self.assign(shards).iter().all(Option::is_some)
     }
 }
 
-/// A backtracking search that assigns a holder to each member. Six members with a few copies each need at most some hundred steps.
+/// A backtracking search that assigns a holder to each shard. Six shards with a few copies each need at most some hundred steps.
 struct Search<'s> {
     limit: SpreadLimit,
-    members: &'s [Vec<Holder>],
-    /// An upper bound for the number of members that can be assigned.
+    shards: &'s [Vec<Holder>],
+    /// An upper bound for the number of shards that can be assigned.
     most: usize,
     chosen: Vec<Option<Holder>>,
     best: Vec<Option<Holder>>,
@@ -156,8 +156,8 @@ struct Search<'s> {
 
 impl Search<'_> {
     fn extend(&mut self) {
-        let (members, taken) = (self.members, Vec::from_iter(self.chosen.iter().flatten().map(|it| it.domains)));
-        let rest = &members[self.chosen.len()..];
+        let (shards, taken) = (self.shards, Vec::from_iter(self.chosen.iter().flatten().map(|it| it.domains)));
+        let rest = &shards[self.chosen.len()..];
         let possible = self.most.min(taken.len() + rest.iter().filter(|holders| !holders.is_empty()).count());
         if possible <= self.best.iter().flatten().count() {
             return;
@@ -181,10 +181,10 @@ impl SpreadShortage {
         let whole = SpreadLimit::for_new_stripes(nodes.iter().copied());
         let of_kind = |kind: DomainKind| {
             let limit = SpreadLimit(std::array::from_fn(|at| if at < kind as usize { u32::MAX } else { whole.0[at] }));
-            let members = limit.members_on(nodes.iter().copied());
-            (members < MEMBERS).then(|| SpreadShortage::Domains { kind, count: kind.count(nodes), members })
+            let shards = limit.shards_on(nodes.iter().copied());
+            (shards < SHARDS).then(|| SpreadShortage::Domains { kind, count: kind.count(nodes), shards })
         };
-        let few_disks = (nodes.len() < MEMBERS).then_some(SpreadShortage::Disks(nodes.len()));
+        let few_disks = (nodes.len() < SHARDS).then_some(SpreadShortage::Disks(nodes.len()));
         few_disks.or_else(|| DomainKind::ALL.into_iter().rev().find_map(of_kind))
     }
 }
@@ -193,13 +193,13 @@ impl fmt::Display for SpreadShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             SpreadShortage::Disks(disks) => {
-                write!(f, "a stripe needs {MEMBERS} disks on 3 hosts, and the cluster has {disks}")
+                write!(f, "a stripe needs {SHARDS} disks on 3 hosts, and the cluster has {disks}")
             }
-            SpreadShortage::Domains { kind, count, members } => {
+            SpreadShortage::Domains { kind, count, shards } => {
                 let domains = crate::unit::count(count as u64, kind.word(), &format!("{}s", kind.word()));
                 write!(
                     f,
-                    "a stripe needs {MEMBERS} disks, at most {PARITY_MEMBERS} in each {}, and {domains} can give only {members}",
+                    "a stripe needs {SHARDS} disks, at most {PARITY_SHARDS} in each {}, and {domains} can give only {shards}",
                     kind.word()
                 )
             }

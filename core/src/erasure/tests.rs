@@ -17,35 +17,34 @@ fn multiply(mut left: u8, right: u8) -> u8 {
     })
 }
 
-/// Returns all members of the only stripe of a blob, by the formula.
-fn members_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
+/// Returns all shards of the only stripe of a blob, by the formula.
+fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     let stripe = GroupShape::of(bytes, size(128 << 10), GroupIndex(0)).stripe_of(ChunkIndex(0)).0;
-    let data =
-        |member: usize| (0..stripe.length(member)).map(move |at| (at * 31 + (at >> 8) + member as u32 * 77) as u8);
-    let mut members = Vec::from_iter((0..DATA_MEMBERS).map(|member| Vec::from_iter(data(member))));
-    let digests = members.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize)).flat_map(|it| Digest::of(it).0);
+    let data = |shard: usize| (0..stripe.length(shard)).map(move |at| (at * 31 + (at >> 8) + shard as u32 * 77) as u8);
+    let mut shards = Vec::from_iter((0..DATA_SHARDS).map(|shard| Vec::from_iter(data(shard))));
+    let digests = shards.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize)).flat_map(|it| Digest::of(it).0);
     let digests = Vec::from_iter(digests);
-    for j in 0..PARITY_MEMBERS as u8 {
-        let mut parity = vec![0; members[0].len()];
-        for i in 0..DATA_MEMBERS as u8 {
+    for j in 0..PARITY_SHARDS as u8 {
+        let mut parity = vec![0; shards[0].len()];
+        for i in 0..DATA_SHARDS as u8 {
             let inverse = (0..=255).find(|it| multiply(*it, (4 + j) ^ i) == 1).unwrap();
             let table = Vec::from_iter((0..=255).map(|byte| multiply(byte, inverse)));
-            parity.iter_mut().zip(&members[usize::from(i)]).for_each(|(sum, byte)| *sum ^= table[usize::from(*byte)]);
+            parity.iter_mut().zip(&shards[usize::from(i)]).for_each(|(sum, byte)| *sum ^= table[usize::from(*byte)]);
         }
-        members.push([parity, digests.clone()].concat());
+        shards.push([parity, digests.clone()].concat());
     }
-    (stripe, members)
+    (stripe, shards)
 }
 
 #[test]
-fn any_four_members_give_what_the_formula_says() {
+fn any_four_shards_give_what_the_formula_says() {
     for bytes in [1, 70_001, 128 << 10, 300_000, 512 << 10] {
-        let (stripe, members) = members_by_formula(bytes);
-        let sums = Vec::from_iter(members.iter().map(|bytes| ChunkSums::of(bytes)));
-        for (wanted, other) in stripe.members().flat_map(|wanted| stripe.members().map(move |other| (wanted, other))) {
-            let is_known = |member| stripe.members().any(|it| it == member) && member != wanted && member != other;
-            let mut known = std::array::from_fn(|it| is_known(it).then_some((&members[it][..], &sums[it])));
-            assert!(rebuild(stripe, known, wanted).unwrap() == members[wanted], "{bytes}: {wanted} without {other}");
+        let (stripe, shards) = shards_by_formula(bytes);
+        let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
+        for (wanted, other) in stripe.shards().flat_map(|wanted| stripe.shards().map(move |other| (wanted, other))) {
+            let is_known = |shard| stripe.shards().any(|it| it == shard) && shard != wanted && shard != other;
+            let mut known = std::array::from_fn(|it| is_known(it).then_some((&shards[it][..], &sums[it])));
+            assert!(rebuild(stripe, known, wanted).unwrap() == shards[wanted], "{bytes}: {wanted} without {other}");
             known.iter_mut().find_map(Option::take);
             assert_eq!(rebuild(stripe, known, wanted).is_some(), wanted == other);
         }
@@ -55,25 +54,25 @@ fn any_four_members_give_what_the_formula_says() {
 /// Stored parity must stay readable, so this file never changes.
 #[test]
 fn parity_is_encoded_as_recorded() {
-    let (stripe, members) = members_by_formula(300_000);
-    let sums = Vec::from_iter(members.iter().map(|bytes| ChunkSums::of(bytes)));
-    let known = std::array::from_fn(|it| (it < 3).then_some((&members[it][..], &sums[it])));
-    let line = |member| {
-        let bytes = rebuild(stripe, known, member).unwrap();
-        format!("{} {} {}\n", stripe.chunk(member), bytes.len(), Digest::of(&bytes))
+    let (stripe, shards) = shards_by_formula(300_000);
+    let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
+    let known = std::array::from_fn(|it| (it < 3).then_some((&shards[it][..], &sums[it])));
+    let line = |shard| {
+        let bytes = rebuild(stripe, known, shard).unwrap();
+        format!("{} {} {}\n", stripe.chunk(shard), bytes.len(), Digest::of(&bytes))
     };
     let recorded = include_str!("../../../formats/parity.txt").lines().filter(|line| !line.starts_with('#'));
     assert_eq!(line(4) + &line(5), String::from_iter(recorded.map(|line| format!("{line}\n"))));
 }
 
 #[test]
-fn each_chunk_of_a_group_and_of_its_parity_is_one_member() {
+fn each_chunk_of_a_group_and_of_its_parity_is_one_shard() {
     let (group, chunk_size) = (GroupIndex(2), size(64 << 10));
     let shape = GroupShape::of((32 + 9) * (64 << 10) - 1, chunk_size, group);
-    let chunks = shape.stripes(group).flat_map(|stripe| stripe.members().map(move |member| (stripe, member)));
-    let mut chunks = Vec::from_iter(chunks.map(|(stripe, member)| {
-        assert_eq!(shape.stripe_of(stripe.chunk(member)), (stripe, member));
-        stripe.chunk(member).0
+    let chunks = shape.stripes(group).flat_map(|stripe| stripe.shards().map(move |shard| (stripe, shard)));
+    let mut chunks = Vec::from_iter(chunks.map(|(stripe, shard)| {
+        assert_eq!(shape.stripe_of(stripe.chunk(shard)), (stripe, shard));
+        stripe.chunk(shard).0
     }));
     chunks.sort_unstable();
     assert_eq!(chunks, Vec::from_iter((32..41).chain((1 << 31) + 32..(1 << 31) + 38)));
@@ -123,12 +122,12 @@ fn stripes() -> impl Strategy<Value = Vec<Vec<Holder>>> {
     let holder = |disk| Holder { node: NodeId(disk), domains: Domains([0, 0, disk % 3]) };
     let holders =
         prop::collection::btree_set(0..DISKS, 0..4).prop_map(move |disks| disks.into_iter().map(holder).collect());
-    prop_oneof![prop::collection::vec(holders.clone(), 1), prop::collection::vec(holders, 3..=MEMBERS)]
+    prop_oneof![prop::collection::vec(holders.clone(), 1), prop::collection::vec(holders, 3..=SHARDS)]
 }
 
-/// Returns the most members that get a disk, by trying everything.
-fn most_assigned(members: &[Vec<Holder>], taken: &[Holder]) -> usize {
-    let Some((holders, rest)) = members.split_first() else { return taken.len() };
+/// Returns the most shards that get a disk, by trying everything.
+fn most_assigned(shards: &[Vec<Holder>], taken: &[Holder]) -> usize {
+    let Some((holders, rest)) = shards.split_first() else { return taken.len() };
     let fits = |new: &&Holder| !taken.contains(new) && taken.iter().filter(|it| it.domains == new.domains).count() < 2;
     let with = holders.iter().filter(fits).map(|new| most_assigned(rest, &[taken, &[*new]].concat()));
     with.fold(most_assigned(rest, taken), usize::max)
@@ -136,24 +135,24 @@ fn most_assigned(members: &[Vec<Holder>], taken: &[Holder]) -> usize {
 
 proptest! {
     #[test]
-    fn the_margin_is_what_any_failure_leaves(members in stripes()) {
+    fn the_margin_is_what_any_failure_leaves(shards in stripes()) {
         let survived = |id: fn(&Holder) -> u64| {
             let is_lost = |failed: &u32| {
                 let is_gone = |holders: &&Vec<Holder>| holders.iter().all(|holder| failed >> id(holder) & 1 == 1);
-                is_gone(&&members[0]) && (members.len() == 1 || members.iter().filter(is_gone).count() > 2)
+                is_gone(&&shards[0]) && (shards.len() == 1 || shards.iter().filter(is_gone).count() > 2)
             };
             (0..1 << DISKS).filter(is_lost).map(u32::count_ones).min()?.checked_sub(1)
         };
         let expected = survived(|holder| holder.node.0).zip(survived(|holder| DomainKind::Host.of(holder.domains)));
-        prop_assert_eq!(margin(&members, 0).map(|margin| (margin.disks, margin.hosts)), expected);
+        prop_assert_eq!(margin(&shards, 0).map(|margin| (margin.disks, margin.hosts)), expected);
     }
 
     #[test]
-    fn no_assignment_is_larger_and_a_whole_one_survives_two_disks_or_a_host(members in stripes()) {
-        let chosen = SpreadLimit::of(std::iter::empty()).assign(&members);
-        prop_assert_eq!(chosen.iter().flatten().count(), most_assigned(&members, &[]));
+    fn no_assignment_is_larger_and_a_whole_one_survives_two_disks_or_a_host(shards in stripes()) {
+        let chosen = SpreadLimit::of(std::iter::empty()).assign(&shards);
+        prop_assert_eq!(chosen.iter().flatten().count(), most_assigned(&shards, &[]));
         let alone = Vec::from_iter(chosen.iter().map(|holder| Vec::from_iter(*holder)));
-        if members.len() > 1 && chosen.iter().all(Option::is_some) {
+        if shards.len() > 1 && chosen.iter().all(Option::is_some) {
             prop_assert!(margin(&alone, 0).is_some_and(|margin| margin.disks == 2 && margin.hosts >= 1));
         }
     }

@@ -11,9 +11,9 @@ pub enum Behaviour {
     /// `apply` writes the events of rights, keys, quotas and purges. Before, the leader wrote them in a later entry.
     EventsInApply,
     /// Each older version and each part has a row with its bucket and its key.
-    IndexesKeepers,
-    /// A blob gets fewer copies when the version that has asked for more is removed, and keepers can be given up.
-    FollowsKeepers,
+    IndexesReferences,
+    /// A blob gets fewer copies when the version that has asked for more is removed, and references can be given up.
+    FollowsReferences,
     /// Top-level names that are removed are remembered. `apply` refuses a bucket with a reserved name, and a shared home.
     ReservedNames,
     /// Each credential records its maker. Access keys end with their maker, and the keys of users with their host.
@@ -43,7 +43,7 @@ impl Behaviour {
     pub const fn level(self) -> FormatLevel {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
-            Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
+            Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
             Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => FormatLevel::SECOND,
             Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => FormatLevel::SECOND,
             Behaviour::CredentialOrigins | Behaviour::KeyAdmission | Behaviour::AllCredentialsRevoked => {

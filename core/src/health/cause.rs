@@ -139,7 +139,7 @@ impl BucketRefusal {
     fn cause(&self) -> RefusalCause {
         match self {
             BucketRefusal::SecretLost => Cluster(&[Kind::AccessSecretLost]),
-            BucketRefusal::NoRoom => Cluster(&[Kind::QuotasNearlyFull]),
+            BucketRefusal::NoSpace => Cluster(&[Kind::QuotasNearlyFull]),
             BucketRefusal::NoSuchBucket
             | BucketRefusal::NameTaken
             | BucketRefusal::NameReserved
@@ -225,7 +225,7 @@ impl FreeingWait {
     #[must_use]
     pub fn problems(self) -> &'static [Kind] {
         match self {
-            FreeingWait::Backup => &[Kind::NoRecentBackup, Kind::NoRoomForBackup],
+            FreeingWait::Backup => &[Kind::NoRecentBackup, Kind::NoSpaceForBackup],
             FreeingWait::Node(_) => &[
                 Kind::StorageNodesDegraded,
                 Kind::HostDown,

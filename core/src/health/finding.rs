@@ -51,7 +51,7 @@ pub fn disk_problems(nodes: &[(NodeId, NodeMode, StorageLoad)]) -> Vec<Problem> 
     let problems = [
         found(|_, load| load.disk_hangs, Problem::StorageDisksHang),
         found(|mode, load| mode.stays() && load.is_full(), Problem::StorageDisksFull),
-        found(|_, load| load.lacks_room_for_backup, Problem::NoRoomForBackup),
+        found(|_, load| load.lacks_space_for_backup, Problem::NoSpaceForBackup),
         found(|_, load| load.disk_errors > 0, Problem::StorageDiskErrors),
     ];
     problems.into_iter().flatten().collect()

@@ -37,7 +37,7 @@ problem_kinds! {
     ChunksOnOneHost        "chunks_on_one_host"        Degraded    Leader;
     MajorityOnOneHost      "majority_on_one_host"      Degraded    Leader;
     NoRecentBackup         "no_recent_backup"          Degraded    Leader;
-    NoRoomForBackup        "no_room_for_backup"        Degraded    Leader;
+    NoSpaceForBackup        "no_room_for_backup"        Degraded    Leader;
     MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
     MetadataNodesBehind    "metadata_nodes_behind"     Degraded    Leader;
     MetadataNodeStalled    "metadata_node_stalled"     Degraded    Leader;

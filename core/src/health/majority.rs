@@ -16,8 +16,8 @@ pub struct Majority {
 
 impl Majority {
     /// Counts the `members` that work, without those that are away.
-    pub fn without(members: &[MetadataNodeInfo], is_away: impl Fn(NodeId) -> bool) -> Majority {
-        let left = members.iter().filter(|member| !member.is_degraded() && !is_away(member.address.node));
+    pub fn without(members: &[MetadataNodeInfo], is_offline: impl Fn(NodeId) -> bool) -> Majority {
+        let left = members.iter().filter(|member| !member.is_degraded() && !is_offline(member.address.node));
         Majority { left: left.count(), needed: members.len() / 2 + 1 }
     }
 

@@ -229,7 +229,7 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
 }
 
 #[test]
-fn a_maintenance_must_leave_a_majority_that_works_and_has_room() {
+fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     let (mut members, mut storage) = (members(&[1, 2, 3]), storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]));
     let elm = members_on_hosts(&members, &storage, Some("elm"), |_| false);
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
@@ -239,7 +239,7 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_room() {
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[NodeId(2)]), None);
     assert_eq!(
         find_member_risk(&elm, &[], &members, &storage, &[NodeId(3)]),
-        Some((NodeId(2), MaintenanceRisk::MetadataRoom(one_left)))
+        Some((NodeId(2), MaintenanceRisk::MetadataSpace(one_left)))
     );
 
     storage[3].mode = NodeMode::Maintenance { until: ClusterTime(1) };

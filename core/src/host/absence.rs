@@ -68,8 +68,8 @@ impl Absences {
     /// Updates the absences of one host, and returns what is left of the delay.
     fn update(&mut self, disks: &[DiskPresence], delay: Duration, now: Duration) -> Duration {
         let is_silent = |disk: &DiskPresence| matches!(disk.health, Health::Suspect | Health::Dead);
-        let is_away = disks.iter().all(is_silent) && (disks.len() > 1 || disks[0].is_stopping);
-        if is_away {
+        let is_offline = disks.iter().all(is_silent) && (disks.len() > 1 || disks[0].is_stopping);
+        if is_offline {
             // Await only suspect disks. A disk that is already dead was lost before this absence.
             let (_, missing) = self.present.get_or_insert((now, BTreeSet::new()));
             missing.extend(disks.iter().filter(|disk| disk.health == Health::Suspect).map(|disk| disk.node));
@@ -79,7 +79,7 @@ impl Absences {
         missing.retain(|node| disks.iter().any(|disk| disk.node == *node && is_silent(disk) && !disk.has_failed));
         let earlier: Duration = self.ended.iter().map(|absence| absence.end - absence.start).sum();
         let left = delay.saturating_sub(earlier + now.saturating_sub(*since));
-        if !is_away && (missing.is_empty() || left.is_zero()) {
+        if !is_offline && (missing.is_empty() || left.is_zero()) {
             self.ended.push(*since..now);
             self.present = None;
         }

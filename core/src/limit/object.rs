@@ -19,7 +19,7 @@ pub const MULTIPART_IDLE_DAYS: u32 = 7;
 /// Maximum number of parts that one log entry frees, and of multipart uploads that it aborts.
 pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
 /// Number of older versions and parts from level 1 that one log entry indexes. It can index more, to finish the parts of an upload.
-pub const INDEXED_KEEPERS_PER_ENTRY: usize = 512;
+pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;
 /// Maximum number of rows that one page of a listing of objects passes over, because they are no objects.
 pub const PASSED_KEYS_MAX: usize = 4096;
 /// Maximum number of versions and uploads that one step of the lifecycle checks.

@@ -100,7 +100,7 @@ pub enum Versioning {
 /// The object lock of a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locking {
-    /// The retention of each new object that comes without one, by any door.
+    /// The retention of each new object that comes without one, by any interface.
     pub default: Option<(RetentionMode, RetentionPeriod)>,
 }
 
@@ -387,7 +387,7 @@ pub enum BucketRefusal {
     Conflict(NameBytes),
     /// For one key of several: the quota has no room for another delete marker.
     #[error("the quota has no room for a delete marker")]
-    NoRoom,
+    NoSpace,
     /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not own.
     #[error(
         "this name is reserved, because others have used it or will; choose another, or ask an admin to create the bucket"

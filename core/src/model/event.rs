@@ -327,15 +327,15 @@ pub enum Decision {
         /// Their total size.
         bytes: u64,
     },
-    /// An administrator gave up a keeper whose bytes are lost.
-    KeeperGivenUp {
+    /// An administrator gave up a reference whose bytes are lost.
+    ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
         /// Its file and its name.
         place: EventPlace,
         /// What it was.
-        role: super::KeeperRole,
-        /// Number of further keepers that were given up right after it.
+        role: super::ReferenceRole,
+        /// Number of further references that were given up right after it.
         others: u64,
     },
     /// An administrator made the cluster accept a key that it did not know.
@@ -412,7 +412,7 @@ impl Decision {
             | Decision::BucketOwnerSet { place, .. }
             | Decision::Purged { place, .. }
             | Decision::SnapshotsChanged { place, .. }
-            | Decision::KeeperGivenUp { place, .. }
+            | Decision::ReferenceAbandoned { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
             Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
             _ => None,
@@ -435,7 +435,9 @@ impl Decision {
             ) if (&*by, &*place, &*is_prefix) == (user, name, kind) => {
                 (*files, *bytes) = (*files + more, bytes.saturating_add(*size));
             }
-            (Decision::KeeperGivenUp { by, others, .. }, Decision::KeeperGivenUp { by: user, .. }) if by == user => {
+            (Decision::ReferenceAbandoned { by, others, .. }, Decision::ReferenceAbandoned { by: user, .. })
+                if by == user =>
+            {
                 *others += 1;
             }
             _ => return false,
@@ -448,7 +450,7 @@ impl Decision {
     pub fn level(&self) -> FormatLevel {
         match self {
             Decision::Purged { .. }
-            | Decision::KeeperGivenUp { .. }
+            | Decision::ReferenceAbandoned { .. }
             | Decision::KeyAdmitted { .. }
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
@@ -545,7 +547,7 @@ impl Decision {
             | Decision::BucketRemoved { .. }
             | Decision::BucketLimitSet { .. }
             | Decision::Purged { .. }
-            | Decision::KeeperGivenUp { .. }
+            | Decision::ReferenceAbandoned { .. }
             | Decision::UserChanged { .. }
             | Decision::BucketOwnerSet { .. }
             | Decision::SessionResumed { .. }

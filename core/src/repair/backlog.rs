@@ -148,10 +148,10 @@ fn assess_stripes(group: &GroupFacts, nodes: &KnownNodes, needs: &mut GroupNeeds
         }
         let is_counted = worth > 0 || !needs.removed;
         let chosen = limit.assign(&stripe.holders(&live(nodes)));
-        for (member, _) in stripe.members.iter().zip(chosen).filter(|(_, it)| it.is_none() && is_counted) {
+        for (shard, _) in stripe.shards.iter().zip(chosen).filter(|(_, it)| it.is_none() && is_counted) {
             needs.copies_missing += 1;
-            needs.bytes_missing += u64::from(member.length);
-            needs.bytes_to_copy += if worth > 0 { member.length.into() } else { 0 };
+            needs.bytes_missing += u64::from(shard.length);
+            needs.bytes_to_copy += if worth > 0 { shard.length.into() } else { 0 };
         }
     }
 }
@@ -233,7 +233,7 @@ impl RepairBacklog {
             needs,
             ..known.unwrap_or(BacklogEntry { needs, since: now, due: now, waits: None, stuck: false })
         };
-        if !self.make_room_for(&entry) {
+        if !self.make_space_for(&entry) {
             return None;
         }
         let since = entry.since;
@@ -242,7 +242,7 @@ impl RepairBacklog {
     }
 
     /// Returns true if the backlog has space for a new group. If necessary, removes a less urgent group.
-    fn make_room_for(&mut self, newcomer: &BacklogEntry) -> bool {
+    fn make_space_for(&mut self, newcomer: &BacklogEntry) -> bool {
         let has_claim = newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
         if !has_claim && newcomer.rank() == Urgency::Unverified && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX {
             return false;

@@ -4,7 +4,7 @@
 //! step needs nothing from the first, so a new leader finishes the moves of the previous one.
 
 use super::fill::{Fill, space};
-use super::plan::{has_room, order_copy, source};
+use super::plan::{has_space, order_copy, source};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
 use super::stripe_plan::is_fresh;
 use super::{
@@ -106,7 +106,7 @@ struct Move<'c> {
 pub struct Balancer {
     settings: ClusterSettings,
     /// The nodes that are in service: their domains, and whether they take moves.
-    members: Vec<(NodeId, Domains, bool)>,
+    shards: Vec<(NodeId, Domains, bool)>,
     /// How full the nodes are when all moves of this wave are done.
     fills: BTreeMap<NodeId, Fill>,
     /// The moves of this wave, each with the node that is to lose its copy.
@@ -132,9 +132,9 @@ impl Balancer {
     /// Takes in the state of the nodes. To be called about once per second.
     pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, leases: &OrderLeases, now: Duration) {
         let serving = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
-        let members: Vec<_> = serving().map(|(node, facts)| (*node, facts.domains, facts.takes_moves())).collect();
-        if members != self.members || *settings != self.settings {
-            (self.members, self.settings, self.next_search) = (members, settings.clone(), now);
+        let shards: Vec<_> = serving().map(|(node, facts)| (*node, facts.domains, facts.takes_moves())).collect();
+        if shards != self.shards || *settings != self.settings {
+            (self.shards, self.settings, self.next_search) = (shards, settings.clone(), now);
             self.surplus.clear();
             self.search.iter_mut().for_each(|search| search.is_stale = true);
         }
@@ -164,7 +164,7 @@ impl Balancer {
 
     /// Returns false if the nodes alone show that no copy has to move.
     fn may_need_moves(&self) -> bool {
-        let domains: Vec<Domains> = self.members.iter().map(|(_, domains, _)| *domains).collect();
+        let domains: Vec<Domains> = self.shards.iter().map(|(_, domains, _)| *domains).collect();
         let can_be_misplaced = Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
         let (fills, min_bytes) = (|| self.fills.values().copied(), self.settings.rebalance_min_mib << 20);
         let emptiest = fills().min_by_key(|fill| Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.part());
@@ -199,7 +199,7 @@ impl Balancer {
         for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity()) {
             if let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) {
                 for stripe in facts.stripes.iter().filter(|_| group.is_coded()) {
-                    match self.plan_member_move(stripe, view, leases) {
+                    match self.plan_shard_move(stripe, view, leases) {
                         Ok(order) => orders.push(order),
                         Err(why) => waits |= why.is_busy(),
                     }
@@ -249,24 +249,24 @@ impl Balancer {
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
-    /// Plans a move of one member of a coded stripe. Its members are spread and balanced like the copies of one chunk.
-    fn plan_member_move(
+    /// Plans a move of one shard of a coded stripe. Its shards are spread and balanced like the copies of one chunk.
+    fn plan_shard_move(
         &mut self,
         stripe: &StripeFacts,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        stripe.members.iter().try_for_each(|member| self.check_may_move(member, 1, view, leases))?;
-        if stripe.members.iter().any(|member| self.wave.contains_key(&member.chunk)) {
+        stripe.shards.iter().try_for_each(|shard| self.check_may_move(shard, 1, view, leases))?;
+        if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
             return Err(WaitReason::UnderWay);
         }
         let (least, strictest) = (least_limit(view.nodes), strictest_limit(view.nodes));
         // Deletion keeps the strictest limit. After a move that is worse by that limit, it would delete the new copy, again and again.
         let is_safe = |before: &[Domains], after: &[Domains]| {
-            least.members_on(after.iter().copied()) == after.len()
-                && strictest.members_on(after.iter().copied()) >= strictest.members_on(before.iter().copied())
+            least.shards_on(after.iter().copied()) == after.len()
+                && strictest.shards_on(after.iter().copied()) >= strictest.shards_on(before.iter().copied())
         };
-        let best = self.best_move(&stripe.members, &is_safe, view, leases);
+        let best = self.best_move(&stripe.shards, &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
@@ -293,7 +293,7 @@ impl Balancer {
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         let busy = leases.busy(to);
         // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
-        if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length)
+        if !has_space(2 * busy.takes, 2 * busy.taken_bytes, chunk.length)
             || self.deleting.contains_key(&to)
             || !self.has_budget(to)
         {
@@ -331,7 +331,7 @@ impl Balancer {
         let bytes = space(chunks.iter().map(|chunk| chunk.length).max()?);
         let unfit: Vec<NodeId> = chunks.iter().flat_map(|chunk| leases.unfit_targets(chunk.chunk, view.now)).collect();
         let is_free = |node: NodeId| chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit.contains(&node);
-        let free = self.members.iter().filter(|(node, _, takes)| *takes && is_free(*node));
+        let free = self.shards.iter().filter(|(node, _, takes)| *takes && is_free(*node));
         let free = free.filter_map(|(node, domains, _)| {
             let fill = self.fills.get(node).filter(|fill| fill.room.saturating_sub(fill.used) >= bytes)?;
             Some((*node, *domains, *fill, fill.part()))
@@ -363,7 +363,7 @@ impl Balancer {
         for (stage, stripe) in
             group.coding().iter().flat_map(|facts| facts.stripes.iter().map(|it| (facts.coding.stage, it)))
         {
-            self.choose_surplus_members((stripe, stage, group.replication), view);
+            self.choose_surplus_shards((stripe, stage, group.replication), view);
         }
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
@@ -392,18 +392,18 @@ impl Balancer {
         }
     }
 
-    /// Chooses the surplus copies of a stripe: all but one of each member if it is coded, or the parity once its data has its copies back.
-    fn choose_surplus_members(
+    /// Chooses the surplus copies of a stripe: all but one of each shard if it is coded, or the parity once its data has its copies back.
+    fn choose_surplus_shards(
         &mut self,
         (stripe, stage, replication): (&StripeFacts, CodingStage, u8),
         view: &ClusterView<'_>,
     ) {
-        let mut kept = vec![None; stripe.members.len()];
+        let mut kept = vec![None; stripe.shards.len()];
         match stage {
             CodingStage::Leaving if stripe.has_copies(replication, view.nodes, |copy| copy.verified) => {}
             CodingStage::Building | CodingStage::Leaving => return,
             CodingStage::Coded => {
-                if stripe.members.iter().any(|member| self.wave.contains_key(&member.chunk)) {
+                if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
                     self.settled_at = view.now + SETTLE;
                 }
                 let mut holders = stripe.verified_holders(view.nodes);
@@ -411,10 +411,10 @@ impl Balancer {
                     return;
                 }
                 let only = Vec::from_iter(holders.iter().filter(|it| it.len() == 1).map(|it| it[0].domains));
-                for (holders, member) in holders.iter_mut().zip(&stripe.members) {
+                for (holders, shard) in holders.iter_mut().zip(&stripe.shards) {
                     holders.sort_by_key(|holder| {
                         let (node, is_moved) =
-                            (&view.nodes[&holder.node], self.wave.get(&member.chunk) == Some(&holder.node));
+                            (&view.nodes[&holder.node], self.wave.get(&shard.chunk) == Some(&holder.node));
                         (!node.is_reachable, holder.domains.overlap(&only), is_moved, Fill::of(node).part())
                     });
                 }
@@ -424,13 +424,12 @@ impl Balancer {
                 }
             }
         }
-        for (member, kept) in
-            stripe.members.iter().zip(kept).filter(|(it, _)| stage == CodingStage::Coded || it.is_parity())
+        for (shard, kept) in
+            stripe.shards.iter().zip(kept).filter(|(it, _)| stage == CodingStage::Coded || it.is_parity())
         {
-            for (copy, _) in
-                member.in_service(view.nodes).filter(|(copy, _)| kept.is_none_or(|it| it.node != copy.node))
+            for (copy, _) in shard.in_service(view.nodes).filter(|(copy, _)| kept.is_none_or(|it| it.node != copy.node))
             {
-                self.list_surplus(member, copy.node, view);
+                self.list_surplus(shard, copy.node, view);
             }
         }
     }

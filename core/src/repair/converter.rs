@@ -1,9 +1,9 @@
 //! Decides when groups get parity, when their extra copies may be deleted, and when they return to full replication. See ADR 0065.
 //!
 //! The converter searches all groups for those that should change, and begins each within the budget of rebalancing. From then on, the
-//! index of repair has the group, and [`plan`](super::plan()) sends its members. So a new leader finishes what the last one has begun.
+//! index of repair has the group, and [`plan`](super::plan()) sends its shards. So a new leader finishes what the last one has begun.
 
-use super::stripe::{StripeFacts, least_limit, strictest_limit, with_room};
+use super::stripe::{StripeFacts, least_limit, strictest_limit, with_space};
 use super::stripe_plan::sources;
 use super::{
     Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes, OrderLeases,
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::checksum::Digest;
 use crate::erasure::{
-    CodingObstacle, CodingStage, CodingTotals, GroupShape, MEMBERS, SpreadShortage, Stripe, parity_epoch,
+    CodingObstacle, CodingStage, CodingTotals, GroupShape, SHARDS, SpreadShortage, Stripe, parity_epoch,
 };
 use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
@@ -76,7 +76,7 @@ pub struct Converter {
     /// True if the nodes that stay in the cluster can hold a stripe.
     has_disks: bool,
     /// True if the nodes that have room now can hold a stripe.
-    has_room: bool,
+    has_space: bool,
     search: Option<Search>,
     next_search: Duration,
     pages_left: u32,
@@ -100,7 +100,7 @@ impl Converter {
         if settings.is_coding() {
             let staying = nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains);
             self.has_disks = SpreadShortage::of(&Vec::from_iter(staying)).is_none();
-            self.has_room = self.has_disks && least_limit(nodes).members_on(with_room(nodes)) == MEMBERS;
+            self.has_space = self.has_disks && least_limit(nodes).shards_on(with_space(nodes)) == SHARDS;
         }
         (self.pages_left, self.now) = (PAGES_MAX, now);
         self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
@@ -123,7 +123,7 @@ impl Converter {
     }
 
     fn may_begin(&self) -> bool {
-        self.settings.is_coding() && self.latest.may_code && self.has_room
+        self.settings.is_coding() && self.latest.may_code && self.has_space
     }
 
     /// Returns true if any group has parity, or may have got some since the last state.
@@ -147,14 +147,14 @@ impl Converter {
             (CodingObstacle::Disks, is_on && !self.has_disks),
             (CodingObstacle::OldClients, is_on && !self.latest.may_code),
             (CodingObstacle::NoBudget, has_work && self.settings.rebalance_mib_per_s == 0),
-            (CodingObstacle::Room, is_on && !self.has_room),
+            (CodingObstacle::Space, is_on && !self.has_space),
         ];
         let held_back = obstacles.into_iter().find(|(_, holds)| *holds).map(|(it, _)| Problem::CodingHeldBack(it));
         let nodes = Vec::from_iter(self.disputants.keys().copied().take(TROUBLED_NODES_MAX));
         held_back.into_iter().chain((!nodes.is_empty()).then_some(Problem::ParityDisputed(nodes))).collect()
     }
 
-    /// Records that a node has computed other bytes for a member of a group than the metadata records.
+    /// Records that a node has computed other bytes for a shard of a group than the metadata records.
     pub fn handle_disagreement(&mut self, group: GroupId, node: NodeId) {
         self.disputants.insert(node, self.now);
         self.disputed.insert(group);
@@ -293,9 +293,9 @@ fn order_encoding(
     able.rotate_left(turn as usize);
     able.sort_by_key(|(node, _)| busy(*node));
     let of_stripe = |stripe: Stripe| {
-        let members =
-            group.chunks.iter().filter(|it| stripe.members().any(|member| stripe.chunk(member) == it.chunk.index));
-        sources(&StripeFacts { stripe, members: members.cloned().collect() }, |_| true, view, leases)
+        let shards =
+            group.chunks.iter().filter(|it| stripe.shards().any(|shard| stripe.chunk(shard) == it.chunk.index));
+        sources(&StripeFacts { stripe, shards: shards.cloned().collect() }, |_| true, view, leases)
     };
     let stripes = shape.stripes(group.group).map(of_stripe).collect::<Option<_>>()?;
     // Charge the budget for the expected traffic: the parity, and about a quarter of the data.

@@ -29,7 +29,7 @@ pub enum NodeVerdict {
     /// It has recently failed to read or store this chunk.
     Failed,
     /// Its disk is full or has failed.
-    NoRoom,
+    NoSpace,
     /// It is not alive, is draining, or cannot be reached.
     Unusable,
 }
@@ -60,8 +60,8 @@ pub struct ExplainedStripe {
     pub stage: CodingStage,
     /// The margin of the chunk; absent if it cannot be read.
     pub margin: Option<Margin>,
-    /// The members, each with the nodes that have a live copy.
-    pub members: Vec<(ChunkIndex, Vec<NodeId>)>,
+    /// The shards, each with the nodes that have a live copy.
+    pub shards: Vec<(ChunkIndex, Vec<NodeId>)>,
 }
 
 impl ChunkExplanation {
@@ -101,7 +101,7 @@ pub fn explain(
     let stripe = group.coding().and_then(|facts| Some((facts.coding.stage, facts.stripe_of(chunk.chunk)?.0)));
     planned
         .held_back
-        .retain(|held| stripe.is_none_or(|(_, it)| it.members.iter().any(|member| member.chunk == held.chunk)));
+        .retain(|held| stripe.is_none_or(|(_, it)| it.shards.iter().any(|shard| shard.chunk == held.chunk)));
     let (taken, worth) = (chunk.domains(view.nodes), group.live_worth(chunk, view.nodes));
     let lacks = (group.worth(chunk, &staying(view.nodes)).missing() > 0).then_some(WaitReason::UnderWay);
     let judge = |node: NodeId, facts: &NodeFacts| match chunk.copies.iter().find(|copy| copy.node == node) {
@@ -111,7 +111,7 @@ pub fn explain(
         _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => NodeVerdict::Receives,
         Some(_) => NodeVerdict::StoreLost,
         _ if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => NodeVerdict::Unusable,
-        _ if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => NodeVerdict::NoRoom,
+        _ if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => NodeVerdict::NoSpace,
         _ if leases.is_avoided(chunk.chunk, node, view.now) => NodeVerdict::Failed,
         _ => NodeVerdict::Free,
     };
@@ -137,8 +137,8 @@ pub fn explain(
             .map(|(stage, stripe)| {
                 let holders =
                     stripe.holders(&live(view.nodes)).into_iter().map(|it| it.iter().map(|it| it.node).collect());
-                let members = stripe.members.iter().map(|member| member.chunk.index).zip(holders).collect();
-                ExplainedStripe { stage, margin: group.margin(chunk, &live(view.nodes)), members }
+                let shards = stripe.shards.iter().map(|shard| shard.chunk.index).zip(holders).collect();
+                ExplainedStripe { stage, margin: group.margin(chunk, &live(view.nodes)), shards }
             })
             .into(),
     })

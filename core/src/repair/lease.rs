@@ -11,7 +11,7 @@
 //! A new leader has no leases and may order a copy that is already in progress. That is harmless: the receiving node
 //! finds that it has the copy, or at worst there is one copy too many.
 
-use crate::erasure::DATA_MEMBERS;
+use crate::erasure::DATA_SHARDS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
 use crate::repair::{GroupId, KnownNodes, NodeFacts};
@@ -203,7 +203,7 @@ impl OrderLeases {
         self.copies.insert((chunk, target), lease);
     }
 
-    /// Like [`OrderLeases::grant_copy`], for a member that its source computes. The source's workload grows by the four members it reads.
+    /// Like [`OrderLeases::grant_copy`], for a shard that its source computes. The source's workload grows by the four shards it reads.
     pub fn grant_rebuild(
         &mut self,
         chunk: ChunkId,
@@ -214,7 +214,7 @@ impl OrderLeases {
         now: Duration,
     ) {
         self.grant_copy(chunk, epoch, source, copy, bytes, now);
-        let further = (DATA_MEMBERS as u64 - 1) * bytes;
+        let further = (DATA_SHARDS as u64 - 1) * bytes;
         self.copies.entry((chunk, copy.target)).and_modify(|lease| lease.source_bytes += further);
         self.busy.entry(source.0).or_default().sent_bytes += further;
     }

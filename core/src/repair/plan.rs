@@ -2,8 +2,8 @@
 
 use super::lease::NodeWorkload;
 use super::spread::CONFINED_LIKE_LIVE;
-use super::stand_in::{StandInRule, has_plenty_of_room};
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
+use super::temporary_replica::{TemporaryReplicaRule, has_plenty_of_space};
 use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
 use crate::erasure::CodingStage;
 use crate::format::FormatLevel;
@@ -164,7 +164,7 @@ impl RepairPlan {
     }
 }
 
-/// A need for repair: a chunk lacks copies, or the members of a stripe may lack disks of their own.
+/// A need for repair: a chunk lacks copies, or the shards of a stripe may lack disks of their own.
 enum Need<'g> {
     Copies(ChunkNeed<'g>),
     Disks(StripeNeed<'g>),
@@ -179,7 +179,7 @@ struct ChunkNeed<'g> {
     needs_one: bool,
     missing: u32,
     wait: Option<WaitReason>,
-    stand_ins: StandInRule,
+    temporary_replicas: TemporaryReplicaRule,
 }
 
 /// Plans the copies to make and to check for `groups`. Records each new order in `leases`, so that it is not planned
@@ -200,7 +200,7 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
         let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) else { continue };
         for stripe in &facts.stripes {
             // A stripe that is being built comes after the copies of its data.
-            let Some(last) = stripe.members.last() else { continue };
+            let Some(last) = stripe.shards.last() else { continue };
             let (live, waited) = (group.live_worth(last, situation.nodes).copies, situation.now.saturating_sub(*since));
             let need = Need::Disks(StripeNeed { stripe, coding: facts.coding, waited });
             needs.extend((live > 0 || !removed).then_some(((live, removed, last.chunk), need)));
@@ -304,7 +304,7 @@ fn need<'g>(
         needs_one: missing == 1,
         missing: if unplanned == 0 { missing } else { unplanned },
         wait,
-        stand_ins: StandInRule { replication: group.replication, hosts, waited, only_spreads },
+        temporary_replicas: TemporaryReplicaRule { replication: group.replication, hosts, waited, only_spreads },
     })
 }
 
@@ -327,7 +327,7 @@ fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterVi
 /// Plans one copy of a chunk. Returns the order and the node that sends the copy, or the reason why the chunk has to
 /// wait.
 fn next_copy(
-    &ChunkNeed { group, chunk, live, needs_one, stand_ins, .. }: &ChunkNeed<'_>,
+    &ChunkNeed { group, chunk, live, needs_one, temporary_replicas, .. }: &ChunkNeed<'_>,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
@@ -339,9 +339,12 @@ fn next_copy(
         Err(WaitReason::NoSource) if stripe.is_some() => None,
         source => Some(source?),
     };
-    let target = target(chunk, stand_ins, situation, leases)?;
-    let (replaces, reason) =
-        if stand_ins.only_spreads { (None, CopyReason::Misplaced) } else { replaced(chunk, situation, leases) };
+    let target = target(chunk, temporary_replicas, situation, leases)?;
+    let (replaces, reason) = if temporary_replicas.only_spreads {
+        (None, CopyReason::Misplaced)
+    } else {
+        replaced(chunk, situation, leases)
+    };
     let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
     match source {
         Some(source) => order_copy((chunk, live), (source, target), (replaces, reason), situation, leases),
@@ -382,9 +385,9 @@ pub(super) fn source(
     }
     let is_doubted = |copy: &CopyFacts| leases.is_doubted(chunk.chunk, copy.node, situation.now);
     let all_doubted = able.iter().all(|copy| is_doubted(copy));
-    let has_room = |busy: NodeWorkload| has_room(busy.sends, busy.sent_bytes, chunk.length);
+    let has_space = |busy: NodeWorkload| has_space(busy.sends, busy.sent_bytes, chunk.length);
     able.into_iter()
-        .filter(|copy| (all_doubted || !is_doubted(copy)) && has_room(leases.busy(copy.node)))
+        .filter(|copy| (all_doubted || !is_doubted(copy)) && has_space(leases.busy(copy.node)))
         .min_by_key(|copy| (!copy.verified, leases.busy(copy.node).sends, copy.node))
         .map(|copy| copy.node)
         .ok_or(WaitReason::SourcesBusy)
@@ -392,7 +395,7 @@ pub(super) fn source(
 
 /// Returns true if a node with `copies` copies of `bytes` bytes in progress can get another one of `length` bytes. A
 /// single copy is always allowed, whatever its size.
-pub(super) fn has_room(copies: usize, bytes: u64, length: u32) -> bool {
+pub(super) fn has_space(copies: usize, bytes: u64, length: u32) -> bool {
     let within = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
     copies == 0 || (copies < REPAIR_COPIES_PER_NODE_MAX && within)
 }
@@ -416,7 +419,7 @@ fn can_read(node: NodeId, chunk: &ChunkFacts, situation: &ClusterView<'_>, lease
 /// The choice is pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
 fn target(
     chunk: &ChunkFacts,
-    stand_ins: StandInRule,
+    temporary_replicas: TemporaryReplicaRule,
     situation: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeId, WaitReason> {
@@ -426,7 +429,8 @@ fn target(
     let coming = leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
     taken.extend(coming.filter_map(|node| Some(situation.nodes.get(&node)?.domains)));
     let (mut best, is_urgent) = (None, chunk.live(situation.nodes) < 2);
-    let (stand_ins_wait, mut why_none) = (stand_ins.wait(chunk, &taken, situation.nodes), WaitReason::NoTarget);
+    let (temporary_replicas_wait, mut why_none) =
+        (temporary_replicas.wait(chunk, &taken, situation.nodes), WaitReason::NoTarget);
     let mut free = Vec::with_capacity(situation.nodes.len());
     for (node, facts, busy) in leases.with_workloads(situation.nodes) {
         let available_bytes = facts.available_bytes.saturating_sub(busy.taken_bytes);
@@ -435,14 +439,16 @@ fn target(
             && facts.mode.stays()
             && available_bytes >= u64::from(chunk.length)
             && !excluded.contains(&node);
-        let is_stand_in = is_fit && stand_ins.applies(facts, &taken);
-        let is_tight = || !has_plenty_of_room(facts, busy.taken_bytes + u64::from(chunk.length));
-        if is_stand_in && let Some(why) = stand_ins_wait.or_else(|| is_tight().then_some(WaitReason::HostsTooFull)) {
+        let is_temporary_replica = is_fit && temporary_replicas.applies(facts, &taken);
+        let is_tight = || !has_plenty_of_space(facts, busy.taken_bytes + u64::from(chunk.length));
+        if is_temporary_replica
+            && let Some(why) = temporary_replicas_wait.or_else(|| is_tight().then_some(WaitReason::HostsTooFull))
+        {
             why_none = why;
             continue;
         }
-        let is_free = has_room(busy.takes, busy.taken_bytes, chunk.length);
-        let rank = (!facts.is_reachable, is_stand_in, is_urgent && !is_free, facts.domains.overlap(&taken));
+        let is_free = has_space(busy.takes, busy.taken_bytes, chunk.length);
+        let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && !is_free, facts.domains.overlap(&taken));
         if is_fit && best.is_none_or(|best| rank < best) {
             best = Some(rank);
             free.clear();
@@ -502,9 +508,9 @@ pub(super) fn verify(
     let unverified = unverified.filter_map(|copy| Some((copy.node, situation.nodes.get(&copy.node)?.incarnation)));
     for (node, incarnation) in unverified.collect::<Vec<(NodeId, Incarnation)>>() {
         let busy = leases.busy(node);
-        let has_room =
-            busy.verifies < REPAIR_VERIFIES_PER_NODE_MIN || has_room(busy.verifies, busy.verified_bytes, chunk.length);
-        if has_room && !leases.is_verifying(chunk.chunk, node) {
+        let has_space =
+            busy.verifies < REPAIR_VERIFIES_PER_NODE_MIN || has_space(busy.verifies, busy.verified_bytes, chunk.length);
+        if has_space && !leases.is_verifying(chunk.chunk, node) {
             leases.grant_verify(chunk.chunk, (node, incarnation), u64::from(chunk.length), situation.now);
             let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
             orders.push((node, OrderTask::Verify { chunk, epoch, checksum }));

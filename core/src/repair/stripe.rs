@@ -29,7 +29,7 @@ pub struct CodingFacts {
     pub coding: Coding,
     /// Their stripes.
     pub stripes: Vec<StripeFacts>,
-    /// How their members must at least be spread.
+    /// How their shards must at least be spread.
     pub limit: SpreadLimit,
 }
 
@@ -38,14 +38,14 @@ pub struct CodingFacts {
 pub struct StripeFacts {
     /// Its layout.
     pub stripe: Stripe,
-    /// Its members, without those past the end of the blob.
-    pub members: Vec<ChunkFacts>,
+    /// Its shards, without those past the end of the blob.
+    pub shards: Vec<ChunkFacts>,
 }
 
 /// How safe a chunk is, in the terms of copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkWorth {
-    /// The number of its copies. For a member of a stripe, the number of copies that would survive as many lost disks. It is less than
+    /// The number of its copies. For a shard of a stripe, the number of copies that would survive as many lost disks. It is less than
     /// `wanted` as long as the stripe lacks anything, and zero if the chunk cannot be read.
     pub copies: u32,
     /// The number that it should have.
@@ -73,16 +73,16 @@ impl CodingFacts {
         chunks: [&[ChunkFacts]; 2],
     ) -> Option<CodingFacts> {
         let facts = |stripe: Stripe| {
-            let find = |member| chunks.into_iter().flatten().find(|it| it.chunk.index == stripe.chunk(member)).cloned();
-            Some(StripeFacts { stripe, members: stripe.members().map(find).collect::<Option<_>>()? })
+            let find = |shard| chunks.into_iter().flatten().find(|it| it.chunk.index == stripe.chunk(shard)).cloned();
+            Some(StripeFacts { stripe, shards: stripe.shards().map(find).collect::<Option<_>>()? })
         };
         Some(CodingFacts { coding, limit, stripes: coding.shape.stripes(group).map(facts).collect::<Option<_>>()? })
     }
 
-    /// Returns the stripe of a chunk, and its place among the members.
+    /// Returns the stripe of a chunk, and its place among the shards.
     #[must_use]
     pub fn stripe_of(&self, chunk: ChunkId) -> Option<(&StripeFacts, usize)> {
-        self.stripes.iter().find_map(|stripe| Some((stripe, stripe.members.iter().position(|it| it.chunk == chunk)?)))
+        self.stripes.iter().find_map(|stripe| Some((stripe, stripe.shards.iter().position(|it| it.chunk == chunk)?)))
     }
 }
 
@@ -100,14 +100,14 @@ impl ChunkFacts {
 }
 
 impl StripeFacts {
-    /// Returns the holders of each member.
+    /// Returns the holders of each shard.
     pub(super) fn holders(&self, usable: Usable<'_>) -> Vec<Vec<Holder>> {
-        self.members.iter().map(|member| member.holders(|_| true, usable)).collect()
+        self.shards.iter().map(|shard| shard.holders(|_| true, usable)).collect()
     }
 
-    /// Returns the holders of each member that are in service, and have read their copy back.
+    /// Returns the holders of each shard that are in service, and have read their copy back.
     pub(super) fn verified_holders(&self, nodes: &KnownNodes) -> Vec<Vec<Holder>> {
-        self.members.iter().map(|member| member.holders(|copy| copy.verified, &in_service(nodes))).collect()
+        self.shards.iter().map(|shard| shard.holders(|copy| copy.verified, &in_service(nodes))).collect()
     }
 
     /// Returns the lowest number of disks whose loss makes one of the data chunks unreadable.
@@ -118,7 +118,7 @@ impl StripeFacts {
 
     /// Returns the data chunks.
     pub(super) fn data(&self) -> impl Iterator<Item = &ChunkFacts> {
-        self.members.iter().filter(|member| !member.is_parity())
+        self.shards.iter().filter(|shard| !shard.is_parity())
     }
 
     /// Returns true if [`can_replace_stripe`] holds for the copies of each data chunk that are in service, and for which `is_wanted` is true.
@@ -127,22 +127,22 @@ impl StripeFacts {
         self.data().all(|chunk| can_replace_stripe(&chunk.holders(is_wanted, &in_service(nodes)), copies, &all))
     }
 
-    /// Returns true if each member has a disk of its own, and some have extra copies. Deleting these must keep the strictest limit.
+    /// Returns true if each shard has a disk of its own, and some have extra copies. Deleting these must keep the strictest limit.
     pub(super) fn has_further_copies(&self, nodes: &KnownNodes) -> bool {
-        self.members.iter().any(|member| member.in_service(nodes).nth(1).is_some())
+        self.shards.iter().any(|shard| shard.in_service(nodes).nth(1).is_some())
             && least_limit(nodes).is_met(&self.holders(&in_service(nodes)))
     }
 
     /// Returns true if copies have to be read back or deleted, before the stripe meets the goal of its stage.
     pub(super) fn needs_checks(&self, stage: CodingStage, replication: u8, nodes: &KnownNodes) -> bool {
-        let has_copy = |member: &ChunkFacts| member.in_service(nodes).next().is_some();
+        let has_copy = |shard: &ChunkFacts| shard.in_service(nodes).next().is_some();
         match stage {
             CodingStage::Building => !strictest_limit(nodes).is_met(&self.verified_holders(nodes)),
             CodingStage::Coded => self.has_further_copies(nodes),
             CodingStage::Leaving => {
                 self.has_copies(replication, nodes, |_| true)
                     && (!self.has_copies(replication, nodes, |copy| copy.verified)
-                        || self.members.iter().any(|member| member.is_parity() && has_copy(member)))
+                        || self.shards.iter().any(|shard| shard.is_parity() && has_copy(shard)))
             }
         }
     }
@@ -155,7 +155,7 @@ impl GroupFacts {
         if let ParityFacts::Present(facts) = &self.parity { Some(facts) } else { None }
     }
 
-    /// Returns true if the members of the group need one copy each.
+    /// Returns true if the shards of the group need one copy each.
     pub(super) fn is_coded(&self) -> bool {
         self.coding().is_some_and(|facts| facts.coding.stage == CodingStage::Coded)
     }
@@ -220,18 +220,18 @@ pub(super) fn least_limit(nodes: &KnownNodes) -> SpreadLimit {
     SpreadLimit::of(nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains))
 }
 
-/// Returns the nodes that have room for members.
-pub(super) fn with_room(nodes: &KnownNodes) -> impl Iterator<Item = Domains> {
-    let has_room = |node: &&NodeFacts| node.takes_moves() && node.available_bytes >= u64::from(CHUNK_BYTES_MAX);
-    nodes.values().filter(has_room).map(|node| node.domains)
+/// Returns the nodes that have room for shards.
+pub(super) fn with_space(nodes: &KnownNodes) -> impl Iterator<Item = Domains> {
+    let has_space = |node: &&NodeFacts| node.takes_moves() && node.available_bytes >= u64::from(CHUNK_BYTES_MAX);
+    nodes.values().filter(has_space).map(|node| node.domains)
 }
 
 /// Returns the limit that a stripe must keep when one of its copies is deleted.
 pub(super) fn strictest_limit(nodes: &KnownNodes) -> SpreadLimit {
-    least_limit(nodes).strictest_on(with_room(nodes))
+    least_limit(nodes).strictest_on(with_space(nodes))
 }
 
-/// Returns true if six hosts have room, so that each member of a stripe needs one of its own.
+/// Returns true if six hosts have room, so that each shard of a stripe needs one of its own.
 #[must_use]
 pub fn needs_six_hosts(nodes: &KnownNodes) -> bool {
     strictest_limit(nodes) != least_limit(nodes)

@@ -8,7 +8,7 @@ mod plan;
 mod property;
 mod scan_schedule;
 mod spread;
-mod stand_in;
+mod temporary_replica;
 
 use super::*;
 use crate::id::{BlobId, ChunkIndex};

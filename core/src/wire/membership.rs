@@ -361,22 +361,22 @@ pub enum OrderTask {
     },
 }
 
-/// Where a storage node can read members of one stripe.
+/// Where a storage node can read shards of one stripe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StripeSources {
     /// The stripe.
     pub stripe: Stripe,
-    /// The members that can be read, the preferred ones first.
-    pub members: Vec<MemberSource>,
+    /// The shards that can be read, the preferred ones first.
+    pub shards: Vec<ShardSource>,
     /// A token to read from each of their holders. Empty until the order is sent.
     pub tokens: BTreeMap<NodeId, Token>,
 }
 
-/// Where a storage node can read one member of a stripe.
+/// Where a storage node can read one shard of a stripe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberSource {
+pub struct ShardSource {
     /// Its number in the stripe.
-    pub member: u8,
+    pub shard: u8,
     /// Its epoch.
     pub epoch: Epoch,
     /// Its checksum.

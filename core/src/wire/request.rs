@@ -136,12 +136,12 @@ crate::requests! {
         110 revoke_issuers  RevokeIssuers            => Vec<KeyId>        [Admin]            Admin;
         // Only the trial format level has this one. Releases contain it, so no other request can get its number.
         111 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
-        112 list_keepers    ListKeepers              => KeeperPage        [Client, Metadata] List;
+        112 list_keepers    ListReferences              => ReferencePage        [Client, Metadata] List;
         113 list_kept_blobs ListKeptBlobs            => KeptBlobs         [Client, Metadata] Read;
         114 locate_open_blob LocateOpenBlob          => GroupPage         [Client, Metadata] Read;
-        115 find_keepers    FindKeepers              => Vec<Keeper>       [Client, Metadata] Observer;
-        116 set_keeper_copies Once<SetKeeperCopies>  => Replication       [Client, Metadata] Manage;
-        117 give_up         Once<GiveUp>             => KeeperFate        [Admin, Metadata]  Admin;
+        115 find_keepers    FindReferences              => Vec<BlobReference>       [Client, Metadata] Observer;
+        116 set_keeper_copies Once<SetReferenceCopies>  => Replication       [Client, Metadata] Manage;
+        117 give_up         Once<GiveUp>             => ReferenceFate        [Admin, Metadata]  Admin;
         118 serve_awaited   ServeAwaited             => ()                [Gateway]          Role;
         119 list_credentials ListCredentials         => Vec<CredentialInfo> [Admin]          Admin;
         120 show_admission  ShowAdmission            => AdmissionWaits    [Admin]            Admin;

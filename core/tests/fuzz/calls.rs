@@ -10,7 +10,7 @@ calls! {
     FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,
     Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
-    ListKeepers, ListKeptBlobs, LocateOpenBlob, FindKeepers, Once<SetKeeperCopies>, Once<GiveUp>,
+    ListReferences, ListKeptBlobs, LocateOpenBlob, FindReferences, Once<SetReferenceCopies>, Once<GiveUp>,
     WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
     Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
     ShowGrants, CheckWrites,

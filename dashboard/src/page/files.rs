@@ -134,7 +134,7 @@ pub fn at_risk(context: Context<'_>) -> Markup {
             @let live = file.lacking.fewest_live().unwrap_or(file.copies.into());
             tr {
                 td.wide {
-                    @let is_other = file.keeper.as_ref().is_some_and(|keeper| keeper.name != file.name);
+                    @let is_other = file.reference.as_ref().is_some_and(|reference| reference.name != file.name);
                     @match file.kind {
                         // An older version, a part or a held file has no page.
                         _ if is_other => span.entry { (Icon::FILE) span { (label) } },

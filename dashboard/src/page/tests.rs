@@ -52,7 +52,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         kind: FileKind::Named,
         copies: 3,
         lacking,
-        keeper: None.into(),
+        reference: None.into(),
     };
     let address = storage_node(1).address.address;
     let started = |number| {

@@ -7,7 +7,7 @@
 //!
 //! All functions that use the disk block the thread. So does the lock of the tail, whose holder may wait for the disk.
 
-use super::space::{INDEX_ROOM_BYTES, Space};
+use super::space::{INDEX_SPACE_BYTES, Space};
 use super::tail::Tail;
 use super::{StoreError, StoreSettings};
 use crate::disk::Disk;
@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 const PATH: &str = "SPARE";
 /// Size of the file `SPARE` in addition to the space for a backup, in bytes. It is for the index, and for metadata that grows.
-const EXTRA_BYTES: u64 = 4 * INDEX_ROOM_BYTES;
+const EXTRA_BYTES: u64 = 4 * INDEX_SPACE_BYTES;
 /// The file takes at most one of this many parts of the file system.
 const CAPACITY_PART: u64 = 4;
 /// Free space that the file leaves when it grows, in bytes. It must not take back what a deletion has just released.
-const LEFT_FREE_BYTES: u64 = 2 * INDEX_ROOM_BYTES;
+const LEFT_FREE_BYTES: u64 = 2 * INDEX_SPACE_BYTES;
 /// Bytes that are released in addition to those that are needed, because file systems round and have their own records.
 const MARGIN_BYTES: u64 = 256 * 1024;
 
@@ -72,25 +72,25 @@ impl Allocator {
 
     /// Frees reserved space if the disk has little room for the index. Fails if that is not enough, because a failed write
     /// of the index would stop the store.
-    pub fn make_room_for_index(&self) -> Result<(), StoreError> {
-        let has_room = || {
+    pub fn make_space_for_index(&self) -> Result<(), StoreError> {
+        let has_space = || {
             let space = self.disk.space().map_err(|error| StoreError::of_write(&error))?;
-            Ok::<_, StoreError>(space.available_bytes >= INDEX_ROOM_BYTES)
+            Ok::<_, StoreError>(space.available_bytes >= INDEX_SPACE_BYTES)
         };
-        if !has_room()? {
+        if !has_space()? {
             self.tail.lock().trim();
-            if !has_room()? {
+            if !has_space()? {
                 return Err(StoreError::Full);
             }
         }
         Ok(())
     }
 
-    /// Like [`Allocator::make_room_for_index`], but also uses the spare space.
-    pub fn make_room_for_deletion(&self) -> Result<(), StoreError> {
-        self.make_room_for_index().or_else(|_| {
+    /// Like [`Allocator::make_space_for_index`], but also uses the spare space.
+    pub fn make_space_for_deletion(&self) -> Result<(), StoreError> {
+        self.make_space_for_index().or_else(|_| {
             release_for_index(&*self.disk).map_err(|error| StoreError::of_write(&error))?;
-            self.make_room_for_index()
+            self.make_space_for_index()
         })
     }
 
@@ -98,9 +98,9 @@ impl Allocator {
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the disk.
-    pub fn make_room_for_backup(&self, bytes: u64) -> io::Result<()> {
+    pub fn make_space_for_backup(&self, bytes: u64) -> io::Result<()> {
         let disk = &*self.disk;
-        let needed = bytes + INDEX_ROOM_BYTES + 2 * MARGIN_BYTES;
+        let needed = bytes + INDEX_SPACE_BYTES + 2 * MARGIN_BYTES;
         if disk.space()?.available_bytes >= needed {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Allocator {
 /// # Errors
 /// The disk has failed.
 pub fn release_for_index(disk: &dyn Disk) -> io::Result<()> {
-    release_until_free(disk, INDEX_ROOM_BYTES + MARGIN_BYTES)
+    release_until_free(disk, INDEX_SPACE_BYTES + MARGIN_BYTES)
 }
 
 /// Shortens the file until the disk has `bytes` free, or the file is empty.

@@ -3,7 +3,7 @@
 //! A record moves by being written again, like a record that replaces a damaged one. When the last record has left a
 //! segment, its file is removed.
 
-use super::flush::WriteLanes;
+use super::flush::WriteWorkers;
 use super::index::IndexedRecord;
 use super::reader::ChunkReader;
 use super::record::Position;
@@ -31,20 +31,20 @@ const TAIL_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub type StuckSegments = BTreeMap<u32, u64>;
 
 /// Background task of a chunk store: moves the records out of segments that are mostly unused.
-pub async fn compact(lanes: Weak<WriteLanes>) -> Infallible {
+pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
     let mut stuck = StuckSegments::new();
     let mut has_probed = false;
     loop {
         sleep(INTERVAL).await;
-        let Some(lanes) = lanes.upgrade() else { return pending().await };
-        let stored = &lanes.stored;
+        let Some(workers) = workers.upgrade() else { return pending().await };
+        let stored = &workers.stored;
         if !has_probed {
             let probing = stored.clone();
             let probed = scope_blocking(&stored.scope, move || probing.segments.probe_holes().map_err(unreadable));
             has_probed = probed.await.is_ok();
         }
         if stored.segments.keeps_holes()
-            && let Err(error) = compact_next(&lanes, &mut stuck).await
+            && let Err(error) = compact_next(&workers, &mut stuck).await
         {
             tracing::warn!(%error, "cannot move the records of a segment that is mostly unused");
         }
@@ -53,8 +53,8 @@ pub async fn compact(lanes: Weak<WriteLanes>) -> Infallible {
 
 /// Moves the records out of the least used segment, if they use less than half of it and there is room for them. Returns
 /// false if there is no such segment.
-pub async fn compact_next(lanes: &Arc<WriteLanes>, stuck: &mut StuckSegments) -> Result<bool, StoreError> {
-    let stored = &lanes.stored;
+pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments) -> Result<bool, StoreError> {
+    let stored = &workers.stored;
     let (finding, skipped) = (stored.clone(), stuck.clone());
     let find = move || least_used_segment(&finding, &skipped);
     let Some((number, used)) = scope_blocking(&stored.scope, find).await? else { return Ok(false) };
@@ -68,13 +68,13 @@ pub async fn compact_next(lanes: &Arc<WriteLanes>, stuck: &mut StuckSegments) ->
         return Ok(true);
     }
     // The old place becomes free only when all records have moved.
-    if !stored.allocator.space.has_room(bytes, true) {
+    if !stored.allocator.space.has_space(bytes, true) {
         stuck.remove(&number);
         return Err(StoreError::Full);
     }
     tracing::info!(segment = number, records = records.len(), "moving the records of a segment that is mostly unused");
     for record in records {
-        match move_record(lanes, &record).await {
+        match move_record(workers, &record).await {
             // A deleted record needs no move.
             Ok(()) | Err(StoreError::Missing) => {}
             Err(error) => {
@@ -88,11 +88,11 @@ pub async fn compact_next(lanes: &Arc<WriteLanes>, stuck: &mut StuckSegments) ->
 }
 
 /// Writes a record again.
-async fn move_record(lanes: &Arc<WriteLanes>, record: &IndexedRecord) -> Result<(), StoreError> {
-    let stored = &lanes.stored;
+async fn move_record(workers: &Arc<WriteWorkers>, record: &IndexedRecord) -> Result<(), StoreError> {
+    let stored = &workers.stored;
     let IndexedRecord { key, location } = *record;
     let Some(claim) = stored.claims.claim(key) else { return Err(StoreError::WriteInProgress) };
-    let (opening, lanes, now) = (stored.clone(), lanes.clone(), Instant::now());
+    let (opening, workers, now) = (stored.clone(), workers.clone(), Instant::now());
     let open = move || {
         let reader = ChunkReader::open(opening.clone(), key)?;
         let present = opening.index.get(&key).map_err(|error| opening.health.fail(&error, "read the index"))?;
@@ -102,7 +102,7 @@ async fn move_record(lanes: &Arc<WriteLanes>, record: &IndexedRecord) -> Result<
         if opening.damaged.contains(&key, &location) {
             return Err(StoreError::Damaged);
         }
-        Ok((reader, ChunkWriter::reserve(&lanes, claim, location.layout.payload_length, present, true, now)?))
+        Ok((reader, ChunkWriter::reserve(&workers, claim, location.layout.payload_length, present, true, now)?))
     };
     let (reader, mut writer) = scope_blocking(&stored.scope, open).await?;
     let (mut from, length) = (0, location.layout.payload_length);

@@ -38,8 +38,8 @@ impl DamagedRecords {
     /// already. Returns true if the record was added.
     pub fn add(&self, key: RecordKey, sequence: u64) -> bool {
         let mut records = self.records.lock();
-        let has_room = records.len() < REMEMBERED_MAX || records.contains_key(&key);
-        let is_new = has_room && records.insert(key, sequence) != Some(sequence);
+        let has_space = records.len() < REMEMBERED_MAX || records.contains_key(&key);
+        let is_new = has_space && records.insert(key, sequence) != Some(sequence);
         drop(records);
         let is_reported = is_new && self.reports.add(Report::Damaged { chunk: key.chunk, epoch: key.epoch });
         if is_new && !is_reported {

@@ -5,7 +5,7 @@
 //! of a file. Once this is durable, the hole leaves the list. The next start does the same for the holes that a crash has
 //! left, before it scans the segments. So a deleted record does not come back, and its space is not lost.
 //!
-//! Deletions run on the flushes lane, because all fdatasyncs do.
+//! Deletions run on the flushes worker, because all fdatasyncs do.
 
 use super::StoreError;
 use super::index::IndexedRecord;
@@ -87,7 +87,7 @@ impl DeletedRecords {
 
     /// Deletes these records, and returns their number and size. Fails if the space of one cannot be freed, because the record
     /// would return if the index were lost. When the deletion is repeated, it succeeds, and the next ones try again to free
-    /// this space. Must run on the flushes lane.
+    /// this space. Must run on the flushes worker.
     pub fn delete(&self, stored: &StoredRecords) -> Result<(u64, u64), StoreError> {
         if stored.health.is_failed() {
             return Err(StoreError::Failed);
@@ -96,7 +96,7 @@ impl DeletedRecords {
         if records.is_empty() && stored.open_holes.lock().is_empty() {
             return Ok((0, 0));
         }
-        stored.allocator.make_room_for_deletion()?;
+        stored.allocator.make_space_for_deletion()?;
         let mut holes = std::mem::take(&mut *stored.open_holes.lock());
         let before = *stored.totals.lock();
         let mut totals = before;

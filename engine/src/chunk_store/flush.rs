@@ -17,7 +17,7 @@ use crate::disk::is_unreadable;
 use dfs_core::checksum::Digest;
 use dfs_core::task::TaskName;
 use dfs_transport::gauge::Gauge;
-use dfs_transport::world::Lane;
+use dfs_transport::world::Worker;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -28,14 +28,14 @@ use tokio::sync::{Semaphore, oneshot};
 /// payload.
 const WRITE_JOBS_MAX: usize = 64;
 
-/// The two *lanes* of a chunk store, threads that run jobs one after the other, and the work that waits for them.
-pub struct WriteLanes {
+/// The two *workers* of a chunk store, threads that run jobs one after the other, and the work that waits for them.
+pub struct WriteWorkers {
     pub stored: Arc<StoredRecords>,
     /// Writes payload into segments.
-    pub writes: Lane,
+    pub writes: Worker,
     pub write_permits: Arc<Semaphore>,
     /// Makes payload durable, and changes the index.
-    pub flushes: Lane,
+    pub flushes: Worker,
     /// Complete records that wait for the next flush.
     pub sealed: Batcher<Sealed>,
     /// The sequence number of the next record, which its header and trailer both contain. Starts at a random number.
@@ -64,12 +64,12 @@ impl Sealed {
     }
 }
 
-impl WriteLanes {
-    pub fn new(stored: Arc<StoredRecords>, first_sequence: u64) -> WriteLanes {
-        WriteLanes {
-            writes: stored.scope.lane(TaskName::ChunkWrites),
+impl WriteWorkers {
+    pub fn new(stored: Arc<StoredRecords>, first_sequence: u64) -> WriteWorkers {
+        WriteWorkers {
+            writes: stored.scope.worker(TaskName::ChunkWrites),
             write_permits: Arc::new(Semaphore::new(WRITE_JOBS_MAX)),
-            flushes: stored.scope.lane(TaskName::ChunkFlushes),
+            flushes: stored.scope.worker(TaskName::ChunkFlushes),
             sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
             next_sequence: AtomicU64::new(first_sequence),
             beginnings: Gauge::default(),
@@ -93,9 +93,9 @@ impl WriteLanes {
 
     /// Queues a record for the next flush.
     pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
-        let lanes = self.clone();
+        let workers = self.clone();
         self.sealed.add(sealed, async move |batch| {
-            let outcomes = lanes.flushes.clone().run(move || lanes.write_and_flush(batch)).await;
+            let outcomes = workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
             outcomes.into_iter().flatten().for_each(|(sealed, outcome)| sealed.complete(outcome));
         });
     }
@@ -181,7 +181,7 @@ impl Sealed {
 
 /// The region of a segment that is reserved for a record. If the record is abandoned, frees the space of the region.
 pub struct Region {
-    lanes: Arc<WriteLanes>,
+    workers: Arc<WriteWorkers>,
     pub segment: Arc<Segment>,
     /// Offset of the region in the segment file, in bytes.
     offset: u64,
@@ -192,9 +192,9 @@ pub struct Region {
 
 impl Region {
     /// Returns the region of the record that has this header.
-    pub fn new(lanes: Arc<WriteLanes>, segment: Arc<Segment>, header: &Header) -> Region {
+    pub fn new(workers: Arc<WriteWorkers>, segment: Arc<Segment>, header: &Header) -> Region {
         let (offset, length) = (header.position.offset, header.layout.record_length);
-        Region { lanes, segment, offset, length, is_abandoned: true }
+        Region { workers, segment, offset, length, is_abandoned: true }
     }
 
     /// Keeps the region, because it contains a complete record.
@@ -209,16 +209,16 @@ impl Drop for Region {
             return;
         }
         // The next checkpoint lets a restart skip the region, like a region with a record.
-        self.lanes.stored.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
-        let (lanes, segment) = (self.lanes.clone(), self.segment.clone());
+        self.workers.stored.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
+        let (workers, segment) = (self.workers.clone(), self.segment.clone());
         let range = self.offset..self.offset + self.length;
-        // The writes lane may still have writes of the record. The flushes lane can wait for the disk: file systems
+        // The writes worker may still have writes of the record. The flushes worker can wait for the disk: file systems
         // write what is cached of a range before they free it.
-        self.lanes.writes.post(
+        self.workers.writes.post(
             || (),
             move |()| {
-                let freeing = lanes.stored.clone();
-                lanes.flushes.post(move || freeing.free_region(&segment, range), drop);
+                let freeing = workers.stored.clone();
+                workers.flushes.post(move || freeing.free_region(&segment, range), drop);
             },
         );
     }

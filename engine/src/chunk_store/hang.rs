@@ -5,7 +5,7 @@
 //!
 //! Time is counted in checks, so a pause of the process counts as one check, however long it is.
 
-use super::flush::WriteLanes;
+use super::flush::WriteWorkers;
 use dfs_core::limit::DISK_HANGS_AFTER_MS;
 use dfs_transport::gauge::Gauge;
 use std::convert::Infallible;
@@ -34,13 +34,13 @@ impl WatchedJobs {
 }
 
 /// Background task of a chunk store: keeps [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
-pub async fn watch(lanes: Weak<WriteLanes>) -> Infallible {
-    let Some(jobs) = lanes.upgrade().map(|lanes| {
+pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
+    let Some(jobs) = workers.upgrade().map(|workers| {
         [
-            lanes.writes.unfinished(),
-            lanes.flushes.unfinished(),
-            lanes.beginnings.clone(),
-            lanes.stored.allocator.space_checks.clone(),
+            workers.writes.unfinished(),
+            workers.flushes.unfinished(),
+            workers.beginnings.clone(),
+            workers.stored.allocator.space_checks.clone(),
         ]
     }) else {
         return pending().await;
@@ -48,12 +48,12 @@ pub async fn watch(lanes: Weak<WriteLanes>) -> Infallible {
     let mut jobs = jobs.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        let Some(lanes) = lanes.upgrade() else { return pending().await };
+        let Some(workers) = workers.upgrade() else { return pending().await };
         let hangs = jobs.iter_mut().map(WatchedJobs::check).filter(|hangs| *hangs).count() > 0;
-        if hangs == lanes.stored.health.is_hanging() {
+        if hangs == workers.stored.health.is_hanging() {
             continue;
         }
-        lanes.stored.health.hangs.send_replace(hangs);
+        workers.stored.health.hangs.send_replace(hangs);
         if hangs {
             let seconds = DISK_HANGS_AFTER_MS / 1000;
             tracing::error!("the disk has not responded for {seconds} s; this node refuses new chunks until it does");

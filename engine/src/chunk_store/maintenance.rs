@@ -127,7 +127,7 @@ impl ChunkStore {
     /// As for [`ChunkStore::delete`].
     pub async fn delete_claimed(&self, records: DeletedRecords) -> Result<(u64, u64), StoreError> {
         let stored = self.stored.clone();
-        self.lanes.flushes.run(move || records.delete(&stored)).await.map_err(|_| StoreError::Stopping)?
+        self.workers.flushes.run(move || records.delete(&stored)).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Returns up to `limit` stored chunks, ordered by key, beginning after the key `after`.
@@ -221,7 +221,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
-        self.save(Allocator::make_room_for_index, move |index| index.save_scrubbed(last)).await
+        self.save(Allocator::make_space_for_index, move |index| index.save_scrubbed(last)).await
     }
 
     /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
@@ -237,7 +237,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
     pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
-        self.save(Allocator::make_room_for_index, move |index| index.save_log_position(position)).await
+        self.save(Allocator::make_space_for_index, move |index| index.save_log_position(position)).await
     }
 
     /// Reads the index.
@@ -254,16 +254,16 @@ impl ChunkStore {
     /// Makes a small change of the index, unless the disk has no room for it.
     async fn save(
         &self,
-        make_room: fn(&Allocator) -> Result<(), StoreError>,
+        make_space: fn(&Allocator) -> Result<(), StoreError>,
         change: impl FnOnce(&ChunkIndex) -> Result<(), KeyValueError> + Send + 'static,
     ) -> Result<(), StoreError> {
         self.stored.health.check()?;
         let stored = self.stored.clone();
         let save = move || {
-            make_room(&stored.allocator)?;
+            make_space(&stored.allocator)?;
             change(&stored.index).map_err(|error| stored.health.fail(&error, "save the index"))
         };
-        self.lanes.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+        self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Returns the number in the metadata's list before which this store has deleted all freed content. It can be lower
@@ -280,6 +280,6 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_freed(&self, before: u64) -> Result<(), StoreError> {
-        self.save(Allocator::make_room_for_deletion, move |index| index.save_freed(before)).await
+        self.save(Allocator::make_space_for_deletion, move |index| index.save_freed(before)).await
     }
 }

@@ -40,7 +40,7 @@ pub struct StoredRecords {
     pub claims: WriteClaims,
     pub reads: ReadCounters,
     pub recent_reads: RecentReads,
-    /// Only the flushes lane changes the totals.
+    /// Only the flushes worker changes the totals.
     pub totals: Mutex<Totals>,
     /// Deleted records whose space could not be freed yet.
     pub open_holes: Mutex<Vec<IndexedRecord>>,
@@ -154,7 +154,7 @@ impl StoredRecords {
         self.claims.first_region().map_or(end, |region| region.min(end))
     }
 
-    /// Saves a checkpoint of the index, so that a restart scans only later records. Must run on the flushes lane, the
+    /// Saves a checkpoint of the index, so that a restart scans only later records. Must run on the flushes worker, the
     /// worker that also adds records to the index.
     pub fn save_checkpoint(&self) -> Result<(), StoreError> {
         if self.health.is_failed() {
@@ -180,7 +180,7 @@ impl StoredRecords {
     }
 
     /// Removes the segments before the number `checkpoint` that have no records. A start does not look for them, whatever a
-    /// power failure undoes. Must run on the flushes lane.
+    /// power failure undoes. Must run on the flushes worker.
     fn remove_empty_segments(&self, checkpoint: u32) -> Result<(), KeyValueError> {
         if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
             return Ok(());

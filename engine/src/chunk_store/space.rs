@@ -14,7 +14,7 @@ const RESERVE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 /// Share of the file system that chunks leave free if the settings do not say how much, as 1/n: 20 means 5 %.
 const RESERVE_PART: u64 = 20;
 /// Free space that the file system must have before chunks are deleted, in bytes. The index needs it.
-pub const INDEX_ROOM_BYTES: u64 = 4 * 1024 * 1024;
+pub const INDEX_SPACE_BYTES: u64 = 4 * 1024 * 1024;
 /// Free space that moving chunks leaves, in bytes, or half of the reserve if that is less. A segment can grow by 64 MiB at
 /// once, and the index needs as much.
 const MOVES_LEAVE_BYTES: u64 = 256 * 1024 * 1024;
@@ -76,7 +76,7 @@ impl Space {
     #[must_use]
     pub fn take(&self, bytes: u64, moves: bool) -> bool {
         let mut reading = self.reading.lock();
-        let enough = self.has_room_in(&reading, bytes, moves);
+        let enough = self.has_space_in(&reading, bytes, moves);
         if enough {
             reading.free -= bytes;
         }
@@ -85,11 +85,11 @@ impl Space {
 
     /// Returns true if [`Space::take`] would succeed.
     #[must_use]
-    pub fn has_room(&self, bytes: u64, moves: bool) -> bool {
-        self.has_room_in(&self.reading.lock(), bytes, moves)
+    pub fn has_space(&self, bytes: u64, moves: bool) -> bool {
+        self.has_space_in(&self.reading.lock(), bytes, moves)
     }
 
-    fn has_room_in(&self, reading: &Reading, bytes: u64, moves: bool) -> bool {
+    fn has_space_in(&self, reading: &Reading, bytes: u64, moves: bool) -> bool {
         let reserve = self.reserve(reading.capacity);
         let left_free = if moves { (reserve / 2).min(MOVES_LEAVE_BYTES) } else { reserve };
         bytes.saturating_add(left_free) <= reading.free

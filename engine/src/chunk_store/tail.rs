@@ -56,7 +56,7 @@ impl Tail {
 
     /// Returns true if [`Tail::reserve`] would not access the disk.
     #[must_use]
-    pub fn has_room(&self, segment_bytes: u64, length: u64) -> bool {
+    pub fn has_space(&self, segment_bytes: u64, length: u64) -> bool {
         self.current.as_ref().is_some_and(|current| current.end + length <= current.allocated.min(segment_bytes))
     }
 

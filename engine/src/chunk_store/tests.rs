@@ -154,7 +154,7 @@ async fn a_start_reads_little_of_what_was_saved() {
     assert_eq!(store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire), 0, "a checkpoint was written");
     // The earlier checkpoint may not include the last chunk. This one includes all chunks.
     let stored = store.stored.clone();
-    store.lanes.flushes.run(move || stored.save_checkpoint()).await.unwrap().unwrap();
+    store.workers.flushes.run(move || stored.save_checkpoint()).await.unwrap().unwrap();
     drop(store);
     machine.crash(1);
     machine.take_bytes_read();

@@ -1,12 +1,12 @@
 //! Writes one chunk into its own region of a segment.
 //!
-//! The writer copies payload into a buffer, one piece of the record at a time. The writes lane, a thread that runs jobs in
+//! The writer copies payload into a buffer, one piece of the record at a time. The writes worker, a thread that runs jobs in
 //! order, writes one piece while the next one arrives. The last piece has the record's trailer, and is written by the flush.
 //!
 //! A writer that is dropped before it is sealed frees the space of its region. After a crash, the region has a header without a
 //! trailer, and recovery skips it.
 
-use super::flush::{Region, Sealed, WriteLanes};
+use super::flush::{Region, Sealed, WriteWorkers};
 use super::index::Location;
 use super::piece::Piece;
 use super::record::{Header, Layout, State, Trailer};
@@ -27,7 +27,7 @@ const _: () = assert!(dfs_core::limit::DISK_PIECE_BYTES.is_multiple_of(PAIR_BYTE
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons the write.
 #[must_use = "dropping a writer abandons the write"]
 pub struct ChunkWriter {
-    lanes: Arc<WriteLanes>,
+    workers: Arc<WriteWorkers>,
     claim: WriteClaim,
     region: Region,
     header: Header,
@@ -46,13 +46,13 @@ impl ChunkWriter {
     /// Returns a writer with its own region of a segment, or the chunk's checksum if the chunk is already stored. If
     /// the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
     pub(super) fn begin(
-        lanes: &Arc<WriteLanes>,
+        workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
         now: Instant,
     ) -> Result<BeginWrite, StoreError> {
-        let stored = &lanes.stored;
-        let (key, _unfinished) = (claim.key(), lanes.beginnings.enter());
+        let stored = &workers.stored;
+        let (key, _unfinished) = (claim.key(), workers.beginnings.enter());
         // The claim was made before this lookup, so the index has the record of any earlier writer.
         let present = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
         if let Some(held) = present
@@ -60,40 +60,40 @@ impl ChunkWriter {
         {
             return Ok(BeginWrite::Held { checksum: held.checksum, length: held.layout.payload_length });
         }
-        ChunkWriter::reserve(lanes, claim, length, present, false, now).map(BeginWrite::Write)
+        ChunkWriter::reserve(workers, claim, length, present, false, now).map(BeginWrite::Write)
     }
 
     /// Returns a writer with its own region of a segment. Its record replaces the record `present`, which must have the
     /// same content. `moves` is true if this record only moves to another place. Blocks the thread.
     pub(super) fn reserve(
-        lanes: &Arc<WriteLanes>,
+        workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
         present: Option<Location>,
         moves: bool,
         now: Instant,
     ) -> Result<ChunkWriter, StoreError> {
-        let stored = &lanes.stored;
+        let stored = &workers.stored;
         let tail = stored.allocator.tail.lock();
         stored.allocator.space.refresh(now, &*stored.disk, tail.unused_bytes());
-        ChunkWriter::reserve_in(lanes, tail, claim, length, present, moves)
+        ChunkWriter::reserve_in(workers, tail, claim, length, present, moves)
     }
 
     /// Like [`ChunkWriter::begin`], but does not block. Gives the claim back unless the chunk is new and gets its region without
     /// access to the disk.
     pub(super) fn try_begin(
-        lanes: &Arc<WriteLanes>,
+        workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
         now: Instant,
     ) -> Result<Result<ChunkWriter, StoreError>, WriteClaim> {
-        let stored = &lanes.stored;
+        let stored = &workers.stored;
         let is_ready = stored.index.get_cached(&claim.key()) == Some(None) && stored.allocator.space.is_fresh(now);
         match stored.allocator.tail.try_lock() {
             Some(tail)
-                if is_ready && tail.has_room(stored.allocator.segment_bytes, Layout::of(length).record_length) =>
+                if is_ready && tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length) =>
             {
-                Ok(ChunkWriter::reserve_in(lanes, tail, claim, length, None, false))
+                Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
             }
             _ => Err(claim),
         }
@@ -101,14 +101,14 @@ impl ChunkWriter {
 
     /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
     fn reserve_in(
-        lanes: &Arc<WriteLanes>,
+        workers: &Arc<WriteWorkers>,
         mut tail: MutexGuard<'_, Tail>,
         mut claim: WriteClaim,
         length: u32,
         present: Option<Location>,
         moves: bool,
     ) -> Result<ChunkWriter, StoreError> {
-        let stored = &lanes.stored;
+        let stored = &workers.stored;
         let (key, layout) = (claim.key(), Layout::of(length));
         if !stored.allocator.space.take(layout.record_length, moves) {
             return Err(StoreError::Full);
@@ -118,11 +118,11 @@ impl ChunkWriter {
             .map_err(|error| StoreError::of_write(&error))?;
         claim.add_region(position);
         drop(tail);
-        let sequence = lanes.next_sequence.fetch_add(1, Ordering::Relaxed);
+        let sequence = workers.next_sequence.fetch_add(1, Ordering::Relaxed);
         let header = Header { state: State::Live, owner: stored.owner, key, layout, position, sequence };
         Ok(ChunkWriter {
-            region: Region::new(lanes.clone(), segment, &header),
-            lanes: lanes.clone(),
+            region: Region::new(workers.clone(), segment, &header),
+            workers: workers.clone(),
             claim,
             header,
             replaces: present,
@@ -175,21 +175,22 @@ impl ChunkWriter {
         Ok(())
     }
 
-    /// Passes a piece to the writes lane, once the previous one is written.
+    /// Passes a piece to the writes worker, once the previous one is written.
     async fn post(&mut self, piece: Piece) -> Result<(), StoreError> {
         // If this call is cancelled, the piece is lost.
         self.failure = Some(StoreError::Stopping);
         self.settle().await?;
-        let permit = self.lanes.stored.health.unless_hanging(self.lanes.write_permits.clone().acquire_owned()).await?;
+        let permit =
+            self.workers.stored.health.unless_hanging(self.workers.write_permits.clone().acquire_owned()).await?;
         let permit = permit.map_err(|_| StoreError::Stopping)?;
         self.failure = None;
-        let (lanes, segment) = (self.lanes.clone(), self.region.segment.clone());
+        let (workers, segment) = (self.workers.clone(), self.region.segment.clone());
         let (result, posted) = oneshot::channel();
         self.posted = Some(posted);
-        self.lanes.writes.post(
+        self.workers.writes.post(
             move || {
                 let _permit = permit;
-                lanes.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
+                workers.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
             },
             move |outcome| {
                 let _ = result.send(outcome);
@@ -222,15 +223,15 @@ impl ChunkWriter {
         self.settle().await?;
         last.add(&trailer.encode());
         last.pad_to(last.buffer.len());
-        let ChunkWriter { lanes, claim, region, header, replaces, .. } = self;
+        let ChunkWriter { workers, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
-        lanes.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
-        lanes.stored.health.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
+        workers.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
+        workers.stored.health.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
     }
 
     fn check(&mut self) -> Result<(), StoreError> {
         self.failure.map_or(Ok(()), Err)?;
-        self.lanes.stored.health.check()
+        self.workers.stored.health.check()
     }
 
     fn broken(&mut self, error: StoreError) -> StoreError {
@@ -241,7 +242,7 @@ impl ChunkWriter {
     /// Waits for the current write job, if there is one.
     async fn settle(&mut self) -> Result<(), StoreError> {
         let Some(posted) = &mut self.posted else { return Ok(()) };
-        let outcome = self.lanes.stored.health.unless_hanging(posted).await;
+        let outcome = self.workers.stored.health.unless_hanging(posted).await;
         let outcome = outcome.and_then(|outcome| outcome.unwrap_or(Err(StoreError::Stopping)));
         self.posted = None;
         outcome.map_err(|error| self.broken(error))

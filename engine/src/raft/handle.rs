@@ -6,14 +6,14 @@
 //! | `LogWriter` | the writes that wait for their outcomes | `LocalMember` |
 //! | `ConfirmedReader` | the reads that wait for a majority | `LocalMember` |
 //! | `Introductions` | what the other nodes have reported | `LogWriter` |
-//! | `MemberKeeper` | changes of the members | `Introductions` |
+//! | `MemberUpdater` | changes of the members | `Introductions` |
 //! | `RaftServer` | the requests of other nodes | `Introductions` |
 
 use super::initialisation::{Initialisation, InitialiseError};
 use super::introductions::Introductions;
 use super::local_member::LocalMember;
 use super::member_view::votes;
-use super::members::MemberKeeper;
+use super::members::MemberUpdater;
 use super::query::{erase, restore};
 use super::reader::ConfirmedReader;
 use super::serve::RaftServer;
@@ -56,7 +56,7 @@ pub struct RaftHandle {
     writer: Arc<LogWriter>,
     pub(super) reader: Arc<ConfirmedReader>,
     introductions: Arc<Introductions>,
-    members: Arc<MemberKeeper>,
+    members: Arc<MemberUpdater>,
     server: Arc<RaftServer>,
 }
 
@@ -66,7 +66,7 @@ impl RaftHandle {
         let writer = Arc::new(LogWriter::new(local.clone(), wall_clock));
         let reader = Arc::new(ConfirmedReader::new(local.clone()));
         let introductions = Arc::new(Introductions::new(local.clone(), writer.clone(), seeds));
-        let members = Arc::new(MemberKeeper::new(local.clone(), writer.clone(), introductions.clone()));
+        let members = Arc::new(MemberUpdater::new(local.clone(), writer.clone(), introductions.clone()));
         let server = Arc::new(RaftServer::new(local.clone(), introductions.clone()));
         RaftHandle { local, writer, reader, introductions, members, server }
     }

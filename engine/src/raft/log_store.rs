@@ -1,6 +1,6 @@
 //! The Raft log: its entries, the vote, and how far the log is purged and committed.
 //!
-//! All writes run on one worker thread, the log's *lane*. While one group of writes is made durable, new writes collect
+//! All writes run on one worker thread, the log's *worker*. While one group of writes is made durable, new writes collect
 //! in a queue. The next job takes them from the queue, writes them as one group with one flush, and then reports their
 //! completion in order.
 //!
@@ -31,7 +31,7 @@ use crate::disk::Disk;
 use dfs_core::id::NodeId;
 use dfs_core::task::TaskName;
 use dfs_transport::lock::{Mutex, MutexGuard};
-use dfs_transport::world::{Killed, Lane, Scope};
+use dfs_transport::world::{Killed, Scope, Worker};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use queue::{Change, Queue, QueuedWrite};
@@ -70,7 +70,7 @@ pub(super) struct LogStore(Arc<Shared>);
 struct Shared {
     member: MemberId,
     scope: Scope,
-    lane: Lane,
+    worker: Worker,
     /// Only the log's worker thread uses this.
     segments: Mutex<Segments>,
     index: Arc<Index>,
@@ -131,8 +131,8 @@ impl LogStore {
         applied: Option<LogId>,
         open: impl FnOnce() -> Result<Segments, LogOpenError> + Send + 'static,
     ) -> Result<LogStore, LogOpenError> {
-        let lane = scope.lane(TaskName::RaftLog);
-        let segments = lane.run(open).await??;
+        let worker = scope.worker(TaskName::RaftLog);
+        let segments = worker.run(open).await??;
         let (head, member) = (segments.head, MemberId { node: segments.head.node, log: segments.log });
         let state = QueuedState {
             vote: head.vote.map(Vote::from),
@@ -144,7 +144,7 @@ impl LogStore {
         };
         let index = segments.index.clone();
         let (segments, state) = (Mutex::new(segments), Mutex::new(state));
-        Ok(LogStore(Arc::new(Shared { member, scope: scope.clone(), lane, segments, index, state, applied })))
+        Ok(LogStore(Arc::new(Shared { member, scope: scope.clone(), worker, segments, index, state, applied })))
     }
 
     /// Returns the member that the log belongs to.
@@ -248,7 +248,7 @@ impl Shared {
             return;
         }
         let (worker, owner) = (self.clone(), self.clone());
-        self.lane.post(move || worker.flush(), move |group| owner.complete(group));
+        self.worker.post(move || worker.flush(), move |group| owner.complete(group));
     }
 
     /// Makes one group of writes durable. Runs on the log's worker thread.

@@ -76,20 +76,20 @@ fn steps(members: &[MemberView], last: u64, moved: impl Fn(MemberId) -> Option<S
 }
 
 /// Keeps the list of members up to date, and watches the members.
-pub(super) struct MemberKeeper {
+pub(super) struct MemberUpdater {
     local: Arc<LocalMember>,
     writer: Arc<LogWriter>,
     introductions: Arc<Introductions>,
     stalls: MemberStalls,
 }
 
-impl MemberKeeper {
+impl MemberUpdater {
     pub(super) fn new(
         local: Arc<LocalMember>,
         writer: Arc<LogWriter>,
         introductions: Arc<Introductions>,
-    ) -> MemberKeeper {
-        MemberKeeper { local, writer, introductions, stalls: MemberStalls::default() }
+    ) -> MemberUpdater {
+        MemberUpdater { local, writer, introductions, stalls: MemberStalls::default() }
     }
 
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while

@@ -42,7 +42,7 @@ use dfs_core::meta::{self, HistoryProgress, Outcome, SECRET_KEY, StateError, Sta
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::{Lane, Scope};
+use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use snapshot_check::SnapshotRequests;
@@ -95,7 +95,7 @@ pub(super) struct StateMachine(Arc<Shared>);
 
 struct Shared {
     scope: Scope,
-    lane: Lane,
+    worker: Worker,
     disk: Arc<dyn Disk>,
     stores: Arc<dyn KeyValueStores>,
     /// It is never lower than the level of anything in the state or in the log.
@@ -180,7 +180,7 @@ impl StateMachine {
 
     /// Returns the number of jobs that wait for the worker thread.
     pub(super) fn waiting(&self) -> usize {
-        self.0.lane.waiting()
+        self.0.worker.waiting()
     }
 
     /// Returns a receiver that is notified whenever the summary of the state changes.
@@ -228,7 +228,7 @@ impl StateMachine {
         let before = self.0.summary.borrow().clone();
         let mut checkpoints = self.0.checkpoints.lock().clone();
         let level = self.0.level.clone();
-        let applying = self.0.lane.run(move || {
+        let applying = self.0.worker.run(move || {
             let (answers, summary) = apply(&*state.store, &entries, &before, &level, &mut checkpoints)?;
             Ok((answers, summary, checkpoints))
         });
@@ -384,7 +384,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.current()?;
-        let reading = self.0.lane.run(move || store::position(&*state.store)).await?;
+        let reading = self.0.worker.run(move || store::position(&*state.store)).await?;
         let position = reading.map_err(io::Error::other)?.unwrap_or_default();
         Ok((position.last, position.membership))
     }
@@ -431,7 +431,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
         let machine = self.clone();
-        self.0.lane.run(move || machine.install(&snapshot)).await?
+        self.0.worker.run(move || machine.install(&snapshot)).await?
     }
 
     async fn get_current_snapshot(

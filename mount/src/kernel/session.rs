@@ -6,7 +6,7 @@ use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
 use dfs_client::{Client, World};
 use dfs_core::range::FileSpan;
 use dfs_core::task::TaskName;
-use dfs_transport::world::{Lane, OwnedTask, Scope};
+use dfs_transport::world::{OwnedTask, Scope, Worker};
 use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -68,7 +68,7 @@ impl Mount {
         MountPoint::find(&path).inspect(MountPoint::raise_read_ahead);
 
         let unmounted = Arc::new(Notify::new());
-        let serving = serve(scope.lane(TaskName::Fuse), session, cache, unmounted.clone());
+        let serving = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
         let session = scope.spawn_permanent(TaskName::Fuse, serving);
         Ok(Mount { files, scope, unmounter, unmounted, _session: session })
     }
@@ -109,7 +109,7 @@ impl Mount {
 
 /// Serves the kernel's requests on `worker`. Returns only if that fails, with the reason.
 async fn serve(
-    worker: Lane,
+    worker: Worker,
     session: Session<KernelRequests>,
     cache: Arc<FuseCache>,
     unmounted: Arc<Notify>,

@@ -4,7 +4,7 @@
 //! A draft that must be stored earlier, for example to free memory, is *staged* in an inode without a name. So no version has
 //! only a part of what a program has written.
 
-use super::{Draft, DraftBase, DraftOrigin, InodeState, Life};
+use super::{Draft, DraftBase, DraftOrigin, InodeState, Lifecycle};
 use dfs_client::{FileInfo, FilePath};
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode};
 use tokio::time::Instant;
@@ -13,18 +13,18 @@ impl InodeState {
     /// Lets the next change of this stored file begin the draft that replaces it. `path` is its name.
     pub fn open_version(&mut self, path: FilePath) {
         self.parent = path.start;
-        self.life.handle_version_opened(path);
+        self.lifecycle.handle_version_opened(path);
         self.losses.includes_name = false;
     }
 
     /// Returns the draft that the next commit publishes. Returns `None` if that commit only stages it.
     pub fn published_draft(&self) -> Option<&Draft> {
-        if let Life::Draft(draft) = &self.life { self.pending.publishes.then_some(draft) } else { None }
+        if let Lifecycle::Draft(draft) = &self.lifecycle { self.pending.publishes.then_some(draft) } else { None }
     }
 
     /// Returns true if changes go to a draft, and programs may still write to it.
     pub fn is_open_draft(&self) -> bool {
-        self.life.is_versioned() && self.writers > 0
+        self.lifecycle.is_versioned() && self.writers > 0
     }
 
     /// Returns the commit that stores a draft as a new inode. Returns `None` if the changes go to the staged inode.
@@ -60,14 +60,14 @@ impl InodeState {
 
     /// Ends the drafting of a file that no program can write, and that has nothing left to publish.
     pub fn end_unused_draft(&mut self, now: Instant) {
-        if self.writers > 0 || !matches!(self.life, Life::Published(..) | Life::Abandoned(_)) {
+        if self.writers > 0 || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_)) {
             return;
         }
         if self.handles == 0 && self.has_new_bytes() {
             self.discard_changes(now);
         }
         if !self.has_new_bytes() {
-            self.life.handle_closed();
+            self.lifecycle.handle_closed();
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The changes of a file that are not stored yet, and the calls that add to them.
 
-use super::room::TakenRoom;
+use super::room::SpaceReservation;
 use super::write_back::StoreSchedule;
 use super::{InodeState, OnFailure, StoreProgress};
 use crate::dirty::{DirtyBytes, DirtyRanges};
@@ -20,7 +20,7 @@ pub struct Author {
     pub clears_set_id: bool,
 }
 
-/// Changes that are not stored yet. In a [shared](super::Life::is_shared) file, only writes stay pending after their call returns.
+/// Changes that are not stored yet. In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call returns.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
     pub dirty: DirtyRanges,
@@ -37,7 +37,7 @@ pub struct PendingChanges {
     /// True if the last write may be a part of an append that the kernel has split.
     pub is_within_append: bool,
     pub on_failure: OnFailure,
-    pub room: Option<TakenRoom>,
+    pub room: Option<SpaceReservation>,
     /// True if the cluster has other bytes than those to which the changes apply. A commit combines them.
     pub is_behind: bool,
     /// True if the file was truncated to nothing, so that its stored bytes no longer matter.
@@ -79,13 +79,13 @@ impl InodeState {
     }
 
     fn modify(&mut self, now: FileTime) {
-        self.life.handle_change();
+        self.lifecycle.handle_change();
         self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
     }
 
     /// Moves the pending modification time of a shared file up to `now`. An older time could overwrite that of another machine's change.
     pub fn postdate_writes(&mut self, now: FileTime) {
-        if self.life.is_shared() {
+        if self.lifecycle.is_shared() {
             self.pending.attributes.modified = self.pending.attributes.modified.map(|written| written.max(now));
         }
     }
@@ -93,7 +93,7 @@ impl InodeState {
     /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
     /// has at their commit, so they cannot share a commit with changes at offsets.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        self.is_frozen() || self.life.is_shared() && self.has_new_bytes() && self.pending.has_offsets == is_append
+        self.is_frozen() || self.lifecycle.is_shared() && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
     pub fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {

@@ -1,6 +1,6 @@
 //! Decides which commit stores the pending changes of a file, and what its result or refusal means.
 
-use super::{Draft, InodeState, Life, Naming, NewFile, PendingChanges};
+use super::{Draft, InodeState, Lifecycle, Naming, NewFile, PendingChanges};
 use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileRevision};
 use dfs_core::merge::uploaded_bytes;
@@ -14,12 +14,16 @@ use tokio::time::Instant;
 impl InodeState {
     /// Returns true if a store has something to commit. A staged draft has nothing until it changes or is published.
     pub fn needs_commit(&self) -> bool {
-        self.life.is_local() && self.file().is_none() || self.has_new_bytes() || self.published_draft().is_some()
+        self.lifecycle.is_local() && self.file().is_none() || self.has_new_bytes() || self.published_draft().is_some()
     }
 
     /// Returns the name that the next commit gives to the file.
     pub fn committed_path(&self) -> Option<&FilePath> {
-        if let Life::New(new) = &self.life { Some(&new.path) } else { self.published_draft().map(|draft| &draft.path) }
+        if let Lifecycle::New(new) = &self.lifecycle {
+            Some(&new.path)
+        } else {
+            self.published_draft().map(|draft| &draft.path)
+        }
     }
 
     /// Returns the commit that stores the pending changes.
@@ -29,13 +33,13 @@ impl InodeState {
         let whole = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
         let new = NewInode { id, ..self.shown_attributes().into() };
-        let created = match &self.life {
-            Life::New(NewFile { path, .. }) => {
+        let created = match &self.lifecycle {
+            Lifecycle::New(NewFile { path, .. }) => {
                 Some(Commit { target: CommitTarget::Path(path.clone(), new), expect: Expect::Absent, ..whole.clone() })
             }
-            Life::Nameless => Some(Commit { target: CommitTarget::Nameless(self.parent, new), ..whole.clone() }),
-            Life::Draft(Draft { base, .. }) | Life::Abandoned(base) => self.plan_draft(base, new, &whole),
-            Life::Directory | Life::Stored(_) | Life::Published(..) => None,
+            Lifecycle::Nameless => Some(Commit { target: CommitTarget::Nameless(self.parent, new), ..whole.clone() }),
+            Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => self.plan_draft(base, new, &whole),
+            Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => None,
         };
         created.unwrap_or_else(|| self.plan_edit(whole))
     }
@@ -61,17 +65,17 @@ impl InodeState {
     pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
         let run = self.pending.dirty.run().filter(|run| run.end == offset && offset - run.start >= STREAM_BYTES_MIN)?;
         let is_new_data = run.start >= self.base_size() || Some(run.start) == self.stream_end;
-        (is_new_data && self.life.naming() != Naming::Absent && self.store_error().is_none()).then_some(run)
+        (is_new_data && self.lifecycle.naming() != Naming::Absent && self.store_error().is_none()).then_some(run)
     }
 
     /// Returns what uploads for this file are meant for.
     pub fn upload_target(&self) -> UploadTarget {
-        match &self.life {
-            Life::New(NewFile { path, .. }) | Life::Draft(Draft { path, .. }) | Life::Published(path, _) => {
-                UploadTarget::Replace(path.clone())
-            }
-            Life::Nameless | Life::Abandoned(_) => UploadTarget::Nameless(self.parent),
-            Life::Directory | Life::Stored(_) => UploadTarget::Inode(self.id),
+        match &self.lifecycle {
+            Lifecycle::New(NewFile { path, .. })
+            | Lifecycle::Draft(Draft { path, .. })
+            | Lifecycle::Published(path, _) => UploadTarget::Replace(path.clone()),
+            Lifecycle::Nameless | Lifecycle::Abandoned(_) => UploadTarget::Nameless(self.parent),
+            Lifecycle::Directory | Lifecycle::Stored(_) => UploadTarget::Inode(self.id),
         }
     }
 
@@ -84,12 +88,12 @@ impl InodeState {
         let session = self.pending.session;
         self.id = file.inode;
         self.take_attributes(&file);
-        self.life.handle_commit(FileRevision::new(file), self.pending.publishes);
+        self.lifecycle.handle_commit(FileRevision::new(file), self.pending.publishes);
         (self.pending, self.generation, self.touched) = (PendingChanges::default(), generation, None);
         // A staged draft still depends on its locks.
         self.depend_on(session);
         self.end_unused_draft(now);
-        self.doubt_room(now);
+        self.doubt_space(now);
         (self.known_since, self.refreshed) = (now, Some(now));
     }
 
@@ -98,7 +102,7 @@ impl InodeState {
     /// If another client has created the name of a new file first, this redirects the inode to the file of that client. It fails
     /// where `open` would have failed. Files without an owner belong to `default_owner`.
     pub fn handle_conflict(&mut self, found: FileInfo, default_owner: FileOwner) -> Result<(), Errno> {
-        if let Life::New(new) = &self.life {
+        if let Lifecycle::New(new) = &self.lifecycle {
             if new.is_exclusive || found.attributes.file_type != FileType::Regular {
                 return Err(Errno::EXIST);
             }

@@ -47,7 +47,7 @@ pub(super) fn known() -> (InodeState, Instant) {
 
 pub(super) fn created(is_exclusive: bool) -> InodeState {
     let path = FilePath::in_directory(InodeId::ROOT, name());
-    let new = Life::New(NewFile { path, is_exclusive, is_readable: false });
+    let new = Lifecycle::New(NewFile { path, is_exclusive, is_readable: false });
     InodeState::new(InodeId(9), new, FileAttributes { owner: Some(USER), ..FileTime(1).into() }, Instant::now())
 }
 
@@ -219,12 +219,12 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     assert!(matches!(store(&mut state, false), CommitTarget::Inode(_)));
     assert!(state.has_changes() && !state.needs_commit());
     assert!(matches!(store(&mut state, true), CommitTarget::Path(..)));
-    assert!(matches!(state.life, Life::Published(..)));
+    assert!(matches!(state.lifecycle, Lifecycle::Published(..)));
     state.handle_unlinked(now);
     assert!(matches!(store(&mut state, true), CommitTarget::Nameless(..)));
     state.writers = 0;
     state.end_unused_draft(now);
-    assert!(matches!(state.life, Life::Stored(_)));
+    assert!(matches!(state.lifecycle, Lifecycle::Stored(_)));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Decides when pending changes are stored although no program asks for it, and what becomes of them if a store fails.
 
-use super::{InodeState, Life, Naming, PendingChanges};
+use super::{InodeState, Lifecycle, Naming, PendingChanges};
 use crate::error::StoreError;
 use crate::limit::{FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT};
 use dfs_client::{CommitTries, StagedUpload};
@@ -57,7 +57,7 @@ impl InodeState {
     /// Returns true if the pending changes must be stored now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Nobody else can see a nameless file.
-        if !self.has_changes() || self.life.naming() == Naming::Absent {
+        if !self.has_changes() || self.lifecycle.naming() == Naming::Absent {
             return false;
         }
         if self.is_open_draft() && self.store_error().is_none() {
@@ -122,7 +122,7 @@ impl InodeState {
         self.discard_changes(now);
         (self.losses.count, self.losses.error) = (self.losses.count + 1, cause.into());
         // Unlink a new file or a draft. Otherwise a later commit would give it its name without the lost bytes.
-        if matches!(self.life, Life::New(_)) || self.life.is_versioned() {
+        if matches!(self.lifecycle, Lifecycle::New(_)) || self.lifecycle.is_versioned() {
             self.losses.includes_name = true;
             self.handle_unlinked(now);
             self.end_unused_draft(now);
@@ -133,14 +133,15 @@ impl InodeState {
     pub fn discard_changes(&mut self, now: Instant) {
         (self.pending, self.touched) = (PendingChanges::default(), None);
         self.generation += 1;
-        self.doubt_room(now);
+        self.doubt_space(now);
         self.expire(now);
     }
 
     /// Fails if changes were lost more than `known` times. Also fails if a new file has lost its name that way, because no later
     /// write can reach that name.
     pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
-        let is_lost = self.losses.count != known || self.losses.includes_name && self.life.naming() == Naming::Absent;
+        let is_lost =
+            self.losses.count != known || self.losses.includes_name && self.lifecycle.naming() == Naming::Absent;
         if is_lost { Err(self.losses.error) } else { Ok(()) }
     }
 }

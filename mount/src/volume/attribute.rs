@@ -7,7 +7,7 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
-use crate::state::{Author, Draft, DraftOrigin, InodeState, Life, Naming};
+use crate::state::{Author, Draft, DraftOrigin, InodeState, Lifecycle, Naming};
 use dfs_client::{ClientError, FileTarget, Right, SessionId};
 use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
 use dfs_core::wire::metadata::{ACCESS_ACL, Acl};
@@ -64,7 +64,7 @@ impl Volume {
             accessed: attributes.accessed.unwrap_or(attributes.modified),
             changed: state.shown_changed(),
             mode: shown_mode.map_or(mode, u32::from) as u16,
-            links: state.links.max(matches!(state.life, Life::Draft(_)).into()),
+            links: state.links.max(matches!(state.lifecycle, Lifecycle::Draft(_)).into()),
             device,
             valid: if may_change || state.is_expired() { Duration::ZERO } else { CACHE_TIME },
             owner: owner.filter(|_| !self.settings.is_personal).unwrap_or(self.owner),
@@ -103,8 +103,8 @@ impl Volume {
             let is_undone_by_writes = update.change.modified.is_some() || sets_id;
             // Only the cluster changes an access control list.
             let changes_acl = update.change.mode.is_some() && state.extended.0.contains_key(ACCESS_ACL);
-            if state.life.is_shared() {
-                state.life.is_local() || is_undone_by_writes
+            if state.lifecycle.is_shared() {
+                state.lifecycle.is_local() || is_undone_by_writes
             } else {
                 state.is_frozen() || changes_acl
             }
@@ -114,7 +114,7 @@ impl Volume {
         }
         let is_private = {
             let state = inode.state.lock();
-            !state.life.is_shared() && state.has_changes()
+            !state.lifecycle.is_shared() && state.has_changes()
         };
         if !is_private {
             return self.store_attributes(inode, &lock, update, None, session).await;
@@ -175,8 +175,8 @@ impl Volume {
         update: AttributeUpdate,
         session: Option<SessionId>,
     ) -> Result<Option<FileOwner>, Errno> {
-        let (path, origin) = match &inode.state.lock().life {
-            Life::Draft(Draft { path, origin, .. }) => (FileTarget::Path(path.clone()), *origin),
+        let (path, origin) = match &inode.state.lock().lifecycle {
+            Lifecycle::Draft(Draft { path, origin, .. }) => (FileTarget::Path(path.clone()), *origin),
             _ => return Ok(None),
         };
         let AttributeChange { mode, clears_set_id, .. } = update.change;
@@ -186,10 +186,10 @@ impl Volume {
             // Another machine may have created the name meanwhile.
             let found = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
             if !matches!(found, Some(ListEntry::File(_))) {
-                inode.state.lock().life.set_draft_origin(DraftOrigin::CreatedAndAdjusted);
+                inode.state.lock().lifecycle.set_draft_origin(DraftOrigin::CreatedAndAdjusted);
                 return Ok(None);
             }
-            inode.state.lock().life.set_draft_origin(DraftOrigin::Changed);
+            inode.state.lock().lifecycle.set_draft_origin(DraftOrigin::Changed);
         }
         let change = AttributeChange { mode, clears_set_id, ..AttributeChange::default() };
         match self.send_update(path, AttributeUpdate { change, ..update }, None, session).await {
@@ -213,7 +213,7 @@ impl Volume {
         let mode = plain.filter(|acl| acl.mask.is_none()).and_then(|acl| {
             let state = inode.state.lock();
             let special = u32::from(state.shown_mode()?) & 0o7000;
-            (state.life.is_local() && state.extended.0.is_empty())
+            (state.lifecycle.is_local() && state.extended.0.is_empty())
                 .then(|| (special | u32::from(acl.permissions())).into())
         });
         if mode.is_some() {
@@ -222,7 +222,7 @@ impl Volume {
             return self.set_attributes(inode, update, None, None, session).await;
         }
         let mut lock = self.lock_inode(inode).await;
-        if inode.state.lock().life.is_local() {
+        if inode.state.lock().lifecycle.is_local() {
             lock = self.store_early(inode, lock).await?;
         }
         let exists = inode.state.lock().extended.0.contains_key(&change.name);
@@ -249,7 +249,7 @@ impl Volume {
                     return Err(Errno::NOSPC);
                 }
             }
-            if state.life.naming() == Naming::Absent || state.is_directory() && state.links == 0 {
+            if state.lifecycle.naming() == Naming::Absent || state.is_directory() && state.links == 0 {
                 (state.attributes, state.extended) = changed;
                 return Ok(());
             }

@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::inode::Inode;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::{DraftOrigin, Life, NewFile, StoreProgress};
+use crate::state::{DraftOrigin, Lifecycle, NewFile, StoreProgress};
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, CommitTarget, EditedRange, ListEntry};
@@ -101,7 +101,7 @@ impl PendingCommit<'_> {
 
     /// Lets a draft keep the mode and the owner of the version that it replaces. Another machine may have changed them.
     async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), StoreError> {
-        let path = self.inode.state.lock().life.replaced_path().cloned();
+        let path = self.inode.state.lock().lifecycle.replaced_path().cloned();
         if let Some(path) = path.filter(|_| matches!(commit.target, CommitTarget::Path(..)))
             && let Some(ListEntry::File(replaced)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
         {
@@ -144,19 +144,19 @@ impl FileChange for PendingCommit<'_> {
         {
             let mut state = self.inode.state.lock();
             let origin = state.published_draft().map(|draft| draft.origin);
-            let is_exclusive = matches!(state.life, Life::New(NewFile { is_exclusive: true, .. }));
+            let is_exclusive = matches!(state.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. }));
             if is_exclusive || origin == Some(DraftOrigin::CreatedExclusively) {
                 return Err(StoreError::Final(Errno::EXIST).into());
             } else if origin.is_some() {
                 // A draft replaces any version, and takes over its mode and owner.
-                state.life.set_draft_origin(DraftOrigin::Changed);
+                state.lifecycle.set_draft_origin(DraftOrigin::Changed);
                 return Ok(());
             }
         }
         Ok(self.catch_up().await?)
     }
 
-    async fn make_room(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {
+    async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {
         if let Some(merged) = self.volume.unless_full(self.inode, merging).await? {
             self.inode.state.lock().handle_merged(merged);
         }

@@ -33,7 +33,7 @@ impl Volume {
         let available = source.inode.state.lock().size().saturating_sub(span.offset);
         let length = span.length.min(available).min(COPIED_BYTES_MAX.into());
         // A copy is an edit of its target, and a draft must become one version.
-        if length < SHARED_BYTES_MIN || target.inode.state.lock().life.is_versioned() {
+        if length < SHARED_BYTES_MIN || target.inode.state.lock().lifecycle.is_versioned() {
             return Err(CANNOT_SHARE);
         }
         let to = FileSpan { offset, length };
@@ -126,7 +126,7 @@ impl FileChange for RangeCopy<'_> {
         self.inode.state.lock().handle_conflict(found, self.volume.owner)
     }
 
-    async fn make_room(&mut self, merging: Merging<'_>) -> Result<(), Errno> {
+    async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), Errno> {
         Ok(self.volume.unless_full(self.inode, merging).await.map(drop)?)
     }
 }

@@ -1,11 +1,11 @@
-//! Opens, closes and unlinks files in a bucket with versioning. [`Life`] has their states.
+//! Opens, closes and unlinks files in a bucket with versioning. [`Lifecycle`] has their states.
 
 use super::{OpenFile, Volume};
 use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::Life;
+use crate::state::Lifecycle;
 use dfs_client::{ClientError, Tree};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
@@ -24,14 +24,14 @@ impl Volume {
         let name = self.live.names.lock().of(inode.id).next().cloned();
         let is_locked = self.claims.table.lock().of_file(inode.state.lock().id).next().is_some();
         let mut state = inode.state.lock();
-        if !matches!(state.life, Life::Draft(_)) {
+        if !matches!(state.lifecycle, Lifecycle::Draft(_)) {
             if !truncates {
                 return Err(Errno::PERM);
             } else if is_locked {
                 // The locks would stay with the old version.
                 return Err(Errno::BUSY);
             }
-            if !matches!(state.life, Life::Published(..)) {
+            if !matches!(state.lifecycle, Lifecycle::Published(..)) {
                 state.open_version(name.ok_or(Errno::STALE)?.path()?);
             }
         }
@@ -41,8 +41,11 @@ impl Volume {
     /// Returns true if this is a draft, and the process that has opened it can still write to it. A shell closes a duplicate
     /// before the first write of `>`, and each of its children closes one too.
     pub(super) async fn has_further_descriptor(&self, file: &OpenFile) -> bool {
-        let name =
-            if let Life::Draft(draft) = &file.inode.state.lock().life { Some(draft.path.name.clone()) } else { None };
+        let name = if let Lifecycle::Draft(draft) = &file.inode.state.lock().lifecycle {
+            Some(draft.path.name.clone())
+        } else {
+            None
+        };
         let (Some(name), Some(processes)) = (name, self.processes.get().cloned()) else { return false };
         let (opener, number) = (file.opener, file.inode.number());
         // `/proc` can wait for a process that itself waits for this request.
@@ -57,7 +60,7 @@ impl Volume {
         name: EntryName,
         tree: &Tree,
     ) -> Result<(), Errno> {
-        if inode.state.lock().life.replaced_path().is_some() {
+        if inode.state.lock().lifecycle.replaced_path().is_some() {
             match tree.delete(name.path()?, None).await {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(stale_errno(error)),

@@ -9,7 +9,7 @@
 use super::Volume;
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, UPDATED_FILES_MAX};
-use crate::state::{Life, Validity};
+use crate::state::{Lifecycle, Validity};
 use dfs_client::{FileTarget, InodeId};
 use futures_util::future::join_all;
 use rustix::io::Errno;
@@ -22,7 +22,7 @@ impl Volume {
     /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
     pub async fn update_attributes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_old = inode.state.lock().needs_refresh(Instant::now());
-        if is_old && inode.state.lock().life.is_local() {
+        if is_old && inode.state.lock().lifecycle.is_local() {
             self.check_new_name(inode).await;
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
@@ -48,8 +48,8 @@ impl Volume {
     /// Asks whether another machine has created the name of a new file. Returns true if this is such a file, and its name is
     /// free. Errors are left to its commit.
     pub(super) async fn check_new_name(&self, inode: &Inode) -> bool {
-        let path = match &inode.state.lock().life {
-            Life::New(new) if !new.is_exclusive => new.path.clone(),
+        let path = match &inode.state.lock().lifecycle {
+            Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
             _ => return false,
         };
         let asked = Instant::now();
@@ -62,7 +62,7 @@ impl Volume {
     async fn combine_changes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_behind = || {
             let state = inode.state.lock();
-            state.pending.is_behind && state.life.is_shared() && state.store_error().is_none()
+            state.pending.is_behind && state.lifecycle.is_shared() && state.store_error().is_none()
         };
         if is_behind() {
             let lock = self.lock_inode(inode).await;
@@ -145,7 +145,7 @@ impl Volume {
     fn shared_open_files(&self) -> Vec<Arc<Inode>> {
         let open: BTreeMap<_, _> =
             self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
-        open.into_values().filter(|inode| inode.state.lock().life.is_shared()).collect()
+        open.into_values().filter(|inode| inode.state.lock().lifecycle.is_shared()).collect()
     }
 
     /// Returns the ids of those stored files that have the same bytes in the cluster, or `None` if the cluster does not say.

@@ -6,7 +6,7 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{Author, CreationRun, Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
+use crate::state::{Author, CreationRun, Draft, DraftBase, DraftOrigin, InodeState, Lifecycle, NewFile, Validity};
 use dfs_client::{InodeId, Right, Rights};
 use dfs_core::id::History;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
@@ -141,14 +141,14 @@ impl Volume {
         if is_sealed && !(is_key && attributes.file_type == FileType::Regular) {
             return Err(Errno::PERM);
         }
-        let life = if is_sealed {
+        let lifecycle = if is_sealed {
             let origin = if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
-            Life::Draft(Draft { path, origin, base: DraftBase::Empty })
+            Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
         } else {
-            Life::New(NewFile { path, is_exclusive, is_readable })
+            Lifecycle::New(NewFile { path, is_exclusive, is_readable })
         };
         let (id, now) = (self.reserve_id().await?, Instant::now());
-        let mut state = InodeState::new(id, life, attributes, now);
+        let mut state = InodeState::new(id, lifecycle, attributes, now);
         state.inherit_acl(&parent.state.lock());
         (state.parent, state.is_sealed) = (parent.id, is_sealed);
         state.rights = parent.state.lock().rights;
@@ -175,11 +175,11 @@ impl Volume {
             // The file could not be linked. After this error, programs use a file with a name.
             return Err(Errno::OPNOTSUPP);
         }
-        let mut state = InodeState::new(self.reserve_id().await?, Life::Nameless, attributes, Instant::now());
+        let mut state = InodeState::new(self.reserve_id().await?, Lifecycle::Nameless, attributes, Instant::now());
         state.inherit_acl(&parent.state.lock());
         (state.links, state.parent, state.rights) = (0, parent.id, parent.state.lock().rights);
         let (room, file) =
-            (self.room_in(parent).await?, OpenFile::new(&self.live.create(state), flags, self.client.history()));
+            (self.space_in(parent).await?, OpenFile::new(&self.live.create(state), flags, self.client.history()));
         // Reuse the directory's room, so that writes need not ask for it. If they are lost, the file cannot be linked.
         file.inode.state.lock().room = room;
         Ok(file)
@@ -248,7 +248,7 @@ impl Volume {
         for name in self.live.new_files(directory.id) {
             let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
             let lock = self.lock_inode(&inode).await;
-            if matches!(inode.state.lock().life, Life::New(_)) {
+            if matches!(inode.state.lock().lifecycle, Lifecycle::New(_)) {
                 drop(self.store_early(&inode, lock).await?);
             }
         }

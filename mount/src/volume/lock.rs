@@ -44,11 +44,11 @@ impl Volume {
         waits: bool,
     ) -> Result<(), Errno> {
         // A draft becomes another inode with each store, and locks belong to one.
-        if file.inode.state.lock().life.is_versioned() {
+        if file.inode.state.lock().lifecycle.is_versioned() {
             return Err(Errno::NOLCK);
         }
         // Otherwise two mounts that create the same name would lock different files.
-        if file.inode.state.lock().life.is_local() {
+        if file.inode.state.lock().lifecycle.is_local() {
             self.store_locked(&file.inode).await?;
             file.check()?;
         }

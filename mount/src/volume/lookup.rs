@@ -99,7 +99,7 @@ impl Volume {
         if needed.has(Right::Write) {
             inode.check_mutable()?;
         }
-        let is_allowed = |state: &InodeState| state.life.is_local() || needed.without(state.rights).is_empty();
+        let is_allowed = |state: &InodeState| state.lifecycle.is_local() || needed.without(state.rights).is_empty();
         if is_allowed(&inode.state.lock()) {
             return Ok(());
         } else if self.refresh(inode).await? == Validity::Gone {
@@ -116,7 +116,7 @@ impl Volume {
     }
 
     fn new_file(&self, name: &EntryName) -> Option<Arc<Inode>> {
-        self.live.named(name).filter(|inode| inode.state.lock().life.is_local())
+        self.live.named(name).filter(|inode| inode.state.lock().lifecycle.is_local())
     }
 
     /// Returns the inode of a name that was just listed for a walk of this thread.

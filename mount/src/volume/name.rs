@@ -4,7 +4,7 @@ use super::Volume;
 use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
-use crate::state::Life;
+use crate::state::Lifecycle;
 use dfs_client::{ClientError, FileTarget, Tree};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
@@ -83,16 +83,16 @@ impl Volume {
         let inode = self.live.named(&name).ok_or(Errno::STALE)?;
         let _lock = self.lock_decided(&inode).await?;
         let id = inode.state.lock().id;
-        if matches!(inode.state.lock().life, Life::Draft(_)) {
+        if matches!(inode.state.lock().lifecycle, Lifecycle::Draft(_)) {
             self.remove_draft(&inode, name, tree).await?;
-        } else if inode.state.lock().life.is_local() {
+        } else if inode.state.lock().lifecycle.is_local() {
             inode.state.lock().handle_unlinked(Instant::now());
             self.live.names.lock().remove(&name);
             parent.state.lock().handle_local_entry(self.now(), Instant::now());
         } else if !is_directory {
             let deleted = ListEntry::File(tree.delete(name.path()?, Some(id)).await.map_err(stale_errno)?);
             let time = inode.state.lock().handle_changed(&deleted, Instant::now());
-            inode.state.lock().life.handle_unlinked();
+            inode.state.lock().lifecycle.handle_unlinked();
             self.record_name(name, None, Some(time));
         } else if self.live.new_files(inode.id).is_empty() {
             tree.remove_directory(name.path()?, false, Some(id)).await.map_err(stale_errno)?;
@@ -115,7 +115,7 @@ impl Volume {
         let (old, new) = (EntryName::new(from.0.id, from.1), EntryName::new(to.0.id, to.1));
         let inode = self.live.named(&old).ok_or(Errno::STALE)?;
         // After this error, `mv` copies the file and deletes it.
-        if inode.state.lock().life.is_versioned() {
+        if inode.state.lock().lifecycle.is_versioned() {
             return Err(Errno::XDEV);
         }
         drop(self.store_whole(&inode).await?);
@@ -165,7 +165,7 @@ impl Volume {
 
     /// Stores the pending changes, and fails if any were lost during the wait. A draft can get no other name.
     async fn store_whole(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
-        if inode.state.lock().life.is_versioned() {
+        if inode.state.lock().lifecycle.is_versioned() {
             return Err(Errno::PERM);
         }
         let losses = inode.state.lock().losses.count;

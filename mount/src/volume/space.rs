@@ -4,8 +4,8 @@ use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
-use crate::limit::{CACHE_TIME, METADATA_FULL_TIME, ROOM_WAIT_MAX, SPACE_CHECK_INTERVAL};
-use crate::state::{CreationRun, InodeState, KnownRoom, Life, Naming, is_scarce};
+use crate::limit::{CACHE_TIME, METADATA_FULL_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
+use crate::state::{CreationRun, InodeState, Lifecycle, Naming, SpaceEstimate, is_scarce};
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space, UploadTarget};
@@ -33,33 +33,33 @@ impl Volume {
     /// Finds out whether `bytes` more bytes of a file can wait. Fails if the cluster would refuse any write to it. The caller must
     /// not hold its lock.
     pub(super) async fn check_write(self: &Arc<Self>, inode: &Arc<Inode>, bytes: u64) -> Result<(), Errno> {
-        let has_room = || inode.state.lock().has_room(bytes, &self.room);
-        let is_known = inode.state.lock().knows_room(Instant::now());
-        if is_known && has_room() && write_refusal(&inode.state.lock()).is_none() {
+        let has_space = || inode.state.lock().has_space(bytes, &self.room);
+        let is_known = inode.state.lock().knows_space(Instant::now());
+        if is_known && has_space() && write_refusal(&inode.state.lock()).is_none() {
             return Ok(());
         }
-        tokio::try_join!(biased; self.check_writable(inode), self.update_room(inode))?;
-        if has_room() {
+        tokio::try_join!(biased; self.check_writable(inode), self.update_space(inode))?;
+        if has_space() {
             return Ok(());
         }
         // Store earlier writes first, so that they get the rest of the quota. Errors go to the handles of their files.
         let mut earlier = self.changed_files();
         earlier.retain(|other| {
             let state = other.state.lock();
-            let can_store = !state.life.is_versioned() && state.life.naming() != Naming::Absent;
+            let can_store = !state.lifecycle.is_versioned() && state.lifecycle.naming() != Naming::Absent;
             can_store && state.store_error().is_none() && (state.pending.room.is_some() || other.id == inode.id)
         });
         for other in &earlier {
             drop(self.store_early(other, self.lock_inode(other).await).await);
         }
-        if earlier.is_empty() { Ok(()) } else { self.update_room(inode).await }
+        if earlier.is_empty() { Ok(()) } else { self.update_space(inode).await }
     }
 
     /// Asks for the room in a directory if the lookup that runs now is probably that of the next new file.
     pub(super) async fn prepare_creation(&self, directory: &Inode, last: CreationRun) {
         let asked = Instant::now();
         if matches!(last, CreationRun::Created(time) if asked < time + CACHE_TIME)
-            && Box::pin(self.update_room(directory)).await.is_ok()
+            && Box::pin(self.update_space(directory)).await.is_ok()
         {
             let mut state = directory.state.lock();
             state.creation =
@@ -69,23 +69,23 @@ impl Volume {
 
     /// Stores a file that was just created in `directory` if a quota may have no room for it.
     pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
-        let room = self.room_in(directory).await?;
+        let room = self.space_in(directory).await?;
         let lock = self.lock_inode(inode).await;
-        let has_room = {
+        let has_space = {
             let mut state = inode.state.lock();
             let own = std::mem::replace(&mut state.room, room);
-            let has_room = state.has_room(0, &self.room);
-            state.take_room(&self.room);
+            let has_space = state.has_space(0, &self.room);
+            state.reserve_space(&self.room);
             state.room = own;
-            has_room
+            has_space
         };
-        if has_room { Ok(()) } else { self.store_early(inode, lock).await.map(drop) }
+        if has_space { Ok(()) } else { self.store_early(inode, lock).await.map(drop) }
     }
 
     /// Returns the room for new files in a directory. It can be a second old.
-    pub(super) async fn room_in(&self, directory: &Inode) -> Result<Option<KnownRoom>, Errno> {
-        if !directory.state.lock().knows_room(Instant::now()) {
-            self.update_room(directory).await?;
+    pub(super) async fn space_in(&self, directory: &Inode) -> Result<Option<SpaceEstimate>, Errno> {
+        if !directory.state.lock().knows_space(Instant::now()) {
+            self.update_space(directory).await?;
         }
         Ok(directory.state.lock().room)
     }
@@ -94,13 +94,13 @@ impl Volume {
     async fn check_writable(&self, inode: &Inode) -> Result<(), Errno> {
         let must_ask = {
             let state = inode.state.lock();
-            matches!(state.life, Life::Stored(_)) && state.needs_refresh(Instant::now())
+            matches!(state.lifecycle, Lifecycle::Stored(_)) && state.needs_refresh(Instant::now())
                 || write_refusal(&state).is_some()
         };
         if !must_ask {
             return Ok(());
         }
-        match self.world.scope.timeout(ROOM_WAIT_MAX, Box::pin(self.refresh(inode))).await {
+        match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.refresh(inode))).await {
             Ok(Ok(_)) => write_refusal(&inode.state.lock()).map_or(Ok(()), Err),
             Ok(Err(Errno::ACCESS)) => Err(Errno::ACCESS),
             Ok(Err(_)) | Err(_) => Ok(()),
@@ -108,18 +108,18 @@ impl Volume {
     }
 
     /// Asks for the room in the quotas above an inode. Without a reply it counts as unlimited, so that writes outlast an outage.
-    async fn update_room(&self, inode: &Inode) -> Result<(), Errno> {
+    async fn update_space(&self, inode: &Inode) -> Result<(), Errno> {
         let settled = self.room.settled();
-        let free = match self.world.scope.timeout(ROOM_WAIT_MAX, Box::pin(self.request_room(inode))).await {
+        let free = match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_space(inode))).await {
             Ok(Ok(free)) => free,
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => return Err(Errno::ACCESS),
-            Ok(Err(_)) | Err(_) => KnownRoom::UNLIMITED,
+            Ok(Err(_)) | Err(_) => SpaceEstimate::UNLIMITED,
         };
-        inode.state.lock().room = Some(KnownRoom::new(free, settled, Instant::now()));
+        inode.state.lock().room = Some(SpaceEstimate::new(free, settled, Instant::now()));
         Ok(())
     }
 
-    async fn request_room(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
+    async fn request_space(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
         let space = self.request_space(inode).await?;
         self.known_space.lock().are_nodes_full = space.are_nodes_full;
         let free = QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
@@ -135,7 +135,7 @@ impl Volume {
     }
 
     /// Returns true if the mount has seen the cluster full, and it still has no room for a file. Usually needs no request.
-    pub(super) async fn lacks_room(&self, inode: &Inode) -> bool {
+    pub(super) async fn lacks_space(&self, inode: &Inode) -> bool {
         let is_metadata_full = self.known_space.lock().metadata_full_until > Some(Instant::now());
         is_metadata_full || self.is_still_full(inode).await
     }
@@ -201,7 +201,7 @@ fn charged_inode(inode: &Inode) -> InodeId {
 
 /// Returns why the cluster would refuse a write to a stored file, according to its last reply.
 fn write_refusal(state: &InodeState) -> Option<Errno> {
-    if !matches!(state.life, Life::Stored(_)) {
+    if !matches!(state.lifecycle, Lifecycle::Stored(_)) {
         None
     } else if state.is_gone {
         Some(Errno::STALE)

@@ -5,7 +5,7 @@ use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
 use crate::limit::{PARALLEL, PARALLEL_IN_ORDER, chunks_in_memory};
 use crate::part_source::{BaseReader, PartSource};
-use crate::state::{InodeState, Life, Naming, StoreProgress};
+use crate::state::{InodeState, Lifecycle, Naming, StoreProgress};
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
 use dfs_core::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
@@ -41,16 +41,17 @@ impl UploadStream {
 impl Volume {
     /// Stores the pending changes, so that all clients see them. After an error, they are kept for a retry or dropped.
     pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
-        if inode.state.lock().life.is_versioned() {
+        if inode.state.lock().lifecycle.is_versioned() {
             // An unfinished commit must be repeated as it was.
             if inode.state.lock().is_frozen() {
                 lock = self.store_early(inode, lock).await?;
             }
             let mut state = inode.state.lock();
-            state.pending.publishes = matches!(state.life, Life::Draft(_));
+            state.pending.publishes = matches!(state.lifecycle, Lifecycle::Draft(_));
         }
         // Nobody can open a nameless file again. But the space of an unfinished upload would be freed only after days.
-        if inode.state.lock().life.naming() == Naming::Absent && lock.is_none() && !inode.state.lock().is_frozen() {
+        if inode.state.lock().lifecycle.naming() == Naming::Absent && lock.is_none() && !inode.state.lock().is_frozen()
+        {
             return Ok(lock);
         }
         self.store_early(inode, lock).await
@@ -89,7 +90,7 @@ impl Volume {
         let lock = self.lock_inode(inode).await;
         let is_undecided = {
             let state = inode.state.lock();
-            state.is_frozen() && state.life.is_local()
+            state.is_frozen() && state.lifecycle.is_local()
         };
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }
@@ -131,7 +132,7 @@ impl Volume {
         PartSource {
             base: state.base().and_then(|base| BaseReader::start(&self.client, base, &parts)),
             parts: parts.into(),
-            spill: state.pending.spill.clone().map(|file| (file, self.spill_lane.clone())),
+            spill: state.pending.spill.clone().map(|file| (file, self.spill_worker.clone())),
             writes: None,
         }
     }

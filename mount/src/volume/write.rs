@@ -8,7 +8,7 @@ use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
 use crate::interface::WriteOrigin;
 use crate::limit::{DIRTY_RANGES_MAX, REQUEST_BYTES_MAX, SPILLED_BYTES_MAX, WRITE_OVERHEAD_BYTES};
-use crate::state::{Author, InodeState, Life, OnFailure};
+use crate::state::{Author, InodeState, Lifecycle, OnFailure};
 use crate::written_bytes::{WrittenBytes, temporary_file_errno};
 use bytes::Bytes;
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
@@ -81,15 +81,15 @@ impl Volume {
         }
         let mut lock = self.lock_inode(inode).await;
         file.check()?;
-        if can_refuse && self.lacks_room(inode).await {
+        if can_refuse && self.lacks_space(inode).await {
             // Drop a draft. Otherwise it would become a version that lacks these bytes.
-            if matches!(inode.state.lock().life, Life::Draft(_)) {
+            if matches!(inode.state.lock().lifecycle, Lifecycle::Draft(_)) {
                 self.drop_changes(inode, &mut lock, StoreError::Final(Errno::NOSPC));
             }
             return Err(Errno::NOSPC);
         }
-        let can_wait = !can_refuse || inode.state.lock().has_room(length, &self.room);
-        let is_versioned = inode.state.lock().life.is_versioned();
+        let can_wait = !can_refuse || inode.state.lock().has_space(length, &self.room);
+        let is_versioned = inode.state.lock().lifecycle.is_versioned();
         if (!can_wait || lock.as_ref().is_some_and(|stream| stream.ends_before(start()))) && !is_versioned {
             lock = self.store_early(inode, lock).await?;
         }
@@ -138,7 +138,7 @@ impl Volume {
                 is_append && (is_largest || !file.is_direct && range.end % PAGE_BYTES == 0);
             state.handle_write(range, place, is_append, self.now());
             state.handle_author(author);
-            state.take_room(&self.room);
+            state.reserve_space(&self.room);
             if can_wait {
                 return Ok(());
             }
@@ -149,7 +149,7 @@ impl Volume {
 
     /// Handles written bytes for which the temporary directory has no room.
     fn handle_unkept_write(&self, inode: &Inode, lock: &mut WriteLock, error: Errno) {
-        if matches!(inode.state.lock().life, Life::Draft(_)) {
+        if matches!(inode.state.lock().lifecycle, Lifecycle::Draft(_)) {
             // Drop the draft. Otherwise it would become a version that lacks these bytes.
             self.drop_changes(inode, lock, StoreError::Final(error));
         } else {
@@ -161,7 +161,7 @@ impl Volume {
 
     async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {
         let loaded =
-            if bytes.is_parked() { self.spill_lane.run(|| bytes.load()).await.map_err(errno)? } else { bytes.load() };
+            if bytes.is_parked() { self.spill_worker.run(|| bytes.load()).await.map_err(errno)? } else { bytes.load() };
         loaded.map_err(temporary_file_errno)
     }
 
@@ -179,7 +179,7 @@ impl Volume {
             let file = known.map_or_else(|| tempfile::tempfile_in(directory).map(Arc::new), Ok)?;
             file.write_all_at(&bytes.load()?, offset).map(|()| file)
         };
-        let file = self.spill_lane.run(write).await.map_err(errno)?.map_err(temporary_file_errno)?;
+        let file = self.spill_worker.run(write).await.map_err(errno)?.map_err(temporary_file_errno)?;
         inode.state.lock().pending.spill = Some(file);
         Ok(DirtyBytes::Spilled)
     }
@@ -249,7 +249,7 @@ impl Volume {
         if self.is_stopping() {
             return Err(self.stopping_error());
         }
-        if !inode.state.lock().life.is_shared() {
+        if !inode.state.lock().lifecycle.is_shared() {
             let keeps_all = match change {
                 Reshaping::Truncate(size, _) => size >= inode.state.lock().size(),
                 Reshaping::Extend(_) => true,
@@ -257,7 +257,7 @@ impl Volume {
             };
             lock = self.prepare_change(inode, lock, false, keeps_all).await?;
         }
-        if !inode.state.lock().life.is_shared() {
+        if !inode.state.lock().lifecycle.is_shared() {
             self.check_session(author.session)?;
             let mut state = inode.state.lock();
             change.apply(&mut state, self.now());

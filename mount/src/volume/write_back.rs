@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::inode::{Inode, WriteLock};
 use crate::job::run_jobs_during;
 use crate::limit::{KEPT_FILES_MAX, UNREPORTED_LOSSES_MAX};
-use crate::state::{Life, Naming, StoreProgress};
+use crate::state::{Lifecycle, Naming, StoreProgress};
 use dfs_client::InodeId;
 use futures_util::stream::FuturesUnordered;
 use rustix::io::Errno;
@@ -45,7 +45,7 @@ impl Volume {
 
             self.failed.lock().kept.retain(|_, inode| {
                 let state = inode.state.lock();
-                state.has_changes() && state.life.naming() != Naming::Absent
+                state.has_changes() && state.lifecycle.naming() != Naming::Absent
             });
             for inode in self.changed_files() {
                 let mut state = inode.state.lock();
@@ -94,8 +94,8 @@ impl Volume {
             let failed = self.failed.lock();
             let stays_closed = failed.kept.contains_key(&inode.id) && failed.kept.len() <= KEPT_FILES_MAX;
             let mut state = inode.state.lock();
-            let is_needed =
-                state.handles > 0 || stays_closed && (state.links > 0 || matches!(state.life, Life::Draft(_)));
+            let is_needed = state.handles > 0
+                || stays_closed && (state.links > 0 || matches!(state.lifecycle, Lifecycle::Draft(_)));
             let has_failed_before = state.store_error().is_some();
             let random = self.world.entropy.number();
             (is_needed && state.handle_failed(cause, progress, Instant::now(), random), has_failed_before)
@@ -119,7 +119,7 @@ impl Volume {
         let session = inode.state.lock().pending.session;
         self.record_failure(session);
         inode.state.lock().handle_lost(cause, Instant::now());
-        if inode.state.lock().life.naming() == Naming::Absent {
+        if inode.state.lock().lifecycle.naming() == Naming::Absent {
             self.live.names.lock().remove_all(inode.id);
         }
         let (id, mut failed) = (inode.state.lock().id, self.failed.lock());

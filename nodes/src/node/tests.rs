@@ -205,7 +205,7 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
     metadata.stop().await;
 }
 
-/// Tests promise A93 (`docs/PROMISES.md`).
+/// Tests promise A93 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn a_clone_of_a_storage_node_is_refused() {
     let mut cluster = TestCluster::new();

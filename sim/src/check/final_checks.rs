@@ -1,16 +1,16 @@
 //! The checks at the end of a run: replication is complete, every file can be read, and the history is linearizable.
 
 use crate::check::history::Outcome;
-use crate::check::keepers::TOOLS_COVER_KEEPERS;
 use crate::check::linearizability;
+use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::cluster::test_cluster::{
     ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
 };
 use crate::scenario::NO_TASK_IS_LEFT;
-use crate::scenario::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::scenario::machines::{CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE};
+use crate::scenario::random_run::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::workload::checked_user::{
     BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN, OPERATIONS_END,
     SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
@@ -36,9 +36,9 @@ use dfs_core::wire::metadata::GroupLocations;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The names and descriptions of all promises that are checked in addition to the invariants. Invariants concern the
-/// state of the machines at every moment, promises the behaviour that users and operators see.
-pub const PROMISES: &[(&str, &str)] = &[
+/// The names and descriptions of all guarantees that are checked in addition to the invariants. Invariants concern the
+/// state of the machines at every moment, guarantees the behaviour that users and operators see.
+pub const GUARANTEES: &[(&str, &str)] = &[
     (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
     (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
     (TREE_ACTS_LIKE_A_FILE_SYSTEM, "A model of a file system explains every call of two mounts and the plain client."),
@@ -68,7 +68,7 @@ pub const PROMISES: &[(&str, &str)] = &[
     (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory explains each name that has changed."),
     (SNAPSHOTS_NEED_GRANTS, "A user who has lost a grant reads nothing in the snapshots of that directory."),
     (SNAPSHOTS_LEAVE_NOTHING, "No row and no byte stays after the last snapshot was deleted."),
-    (TOOLS_COVER_KEEPERS, "`verify` and `replication` reach each older version and each part that the tables have."),
+    (TOOLS_COVER_REFERENCES, "`verify` and `replication` reach each older version and each part that the tables have."),
     (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
     (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),

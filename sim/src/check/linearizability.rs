@@ -6,13 +6,13 @@
 //! calls of the name that contradict each other.
 //!
 //! An overwrite counts as one write, although it looks up its name at the beginning and at the end of the upload.
-//! Scripted tests ([`crate::scenario::story`]) show that no version is lost in between.
+//! Scripted tests ([`crate::scenario::scripted`]) show that no version is lost in between.
 //!
 //! A move counts as two calls: the deletion of the old name and the creation of the new one. That is weaker than one
 //! atomic step, but a call with two names would make it impossible to check names one by one. Scripted tests show with
 //! listings that moves are atomic.
 //!
-//! The system promises nothing about several names together, such as that a long listing shows a single moment. So
+//! The system guarantees nothing about several names together, such as that a long listing shows a single moment. So
 //! nothing of this kind is checked.
 
 mod bits;

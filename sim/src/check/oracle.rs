@@ -5,7 +5,7 @@
 //!
 //! A file is promised from the acknowledgement of its upload until a user requests something that may remove it: a
 //! deletion, an overwrite or a move. Once a move is acknowledged, the file is promised under its new name. A failed
-//! write promises nothing: the file may exist or not.
+//! write guarantees nothing: the file may exist or not.
 
 use crate::workload::content::Content;
 use dfs_core::id::BlobNumber;

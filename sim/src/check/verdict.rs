@@ -43,26 +43,26 @@ impl FailureKind {
     }
 }
 
-/// Reports that the system broke a promise (a property that the run checks), such as an invariant.
+/// Reports that the system broke a guarantee (a property that the run checks), such as an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {promise}: {detail}", kind.word())]
+#[error("{}: {guarantee}: {detail}", kind.word())]
 pub struct Failure {
     pub kind: FailureKind,
-    /// The name of the broken invariant or promise.
-    pub promise: &'static str,
+    /// The name of the broken invariant or guarantee.
+    pub guarantee: &'static str,
     /// Describes what was observed.
     pub detail: String,
 }
 
 impl Failure {
     /// Creates a failure for lost or wrong data, or inconsistent state.
-    pub fn correctness(promise: &'static str, detail: impl fmt::Display) -> Failure {
-        Failure { kind: FailureKind::Correctness, promise, detail: detail.to_string() }
+    pub fn correctness(guarantee: &'static str, detail: impl fmt::Display) -> Failure {
+        Failure { kind: FailureKind::Correctness, guarantee, detail: detail.to_string() }
     }
 
     /// Creates a failure for an event that did not happen in time.
-    pub fn liveness(promise: &'static str, detail: impl fmt::Display) -> Failure {
-        Failure { kind: FailureKind::Liveness, promise, detail: detail.to_string() }
+    pub fn liveness(guarantee: &'static str, detail: impl fmt::Display) -> Failure {
+        Failure { kind: FailureKind::Liveness, guarantee, detail: detail.to_string() }
     }
 
     /// Converts an error that ended a run. An error that is not a [`Failure`] counts as a crash.
@@ -74,8 +74,8 @@ impl Failure {
     }
 
     /// Creates a failure for a part of the system that failed unexpectedly.
-    pub fn crash(promise: &'static str, detail: impl fmt::Display) -> Failure {
-        Failure { kind: FailureKind::Crash, promise, detail: detail.to_string() }
+    pub fn crash(guarantee: &'static str, detail: impl fmt::Display) -> Failure {
+        Failure { kind: FailureKind::Crash, guarantee, detail: detail.to_string() }
     }
 }
 

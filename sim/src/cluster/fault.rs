@@ -1,6 +1,6 @@
 //! The faults that the simulator injects into a cluster.
 //!
-//! Stories, which are scripted tests, name each fault. The `life` scenario chooses faults at random.
+//! Scenarios, which are scripted tests, name each fault. The `random_run` scenario chooses faults at random.
 //! [`TestCluster`](crate::cluster::test_cluster::TestCluster) injects and undoes them.
 
 use dfs_core::id::NodeName;

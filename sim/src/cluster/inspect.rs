@@ -4,7 +4,7 @@
 //! [`Inspector`] remembers what it has read, and reads only changes the next time. The result is a [`ClusterView`],
 //! which the invariants check.
 //!
-//! For chunks, only synced data is read, without injected bit flips, because an acknowledgement promises durable
+//! For chunks, only synced data is read, without injected bit flips, because an acknowledgement guarantees durable
 //! copies. For metadata, unsynced data is read too: an applied log entry is committed, even if this node has not synced
 //! its copy yet.
 

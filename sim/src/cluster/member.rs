@@ -92,13 +92,13 @@ impl Member {
     }
 
     fn boot(&mut self) -> Environment {
-        let life = self.machine.boot();
+        let random_run = self.machine.boot();
         let identity = self.identity.clone();
         Environment {
-            world: life.world,
+            world: random_run.world,
             identity,
-            disk: life.disk,
-            stores: life.stores,
+            disk: random_run.disk,
+            stores: random_run.stores,
             build: self.build,
             machine: None,
         }

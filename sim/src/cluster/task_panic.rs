@@ -84,10 +84,10 @@ mod tests {
     use super::*;
     use crate::MIRROR_TASKS;
     use crate::SERVICE_TASKS;
-    use crate::scenario::story::mount_panics::MOUNT_TASKS;
+    use crate::scenario::scripted::mount_panics::MOUNT_TASKS;
     use TaskName::*;
 
-    /// The story `panics-in-a-client` covers these tasks.
+    /// The scenario `panics-in-a-client` covers these tasks.
     const CLIENT_TASKS: &[TaskName] = &[ClientUpkeep];
 
     /// The simulator does not run these tasks, because they need TCP, signals, threads or a kernel. The tests in the

@@ -41,16 +41,16 @@ use tokio::time::{Instant, timeout};
 /// How long [`FaultKind::CutSync`] waits for an fsync.
 const SYNC_WITHIN: Duration = Duration::from_secs(2);
 
-/// Name of the promise that a node stops by itself only if its disk or its store failed.
+/// Name of the guarantee that a node stops by itself only if its disk or its store failed.
 pub const NODES_STAY: &str = "nodes-stay";
 
-/// Name of the promise that actors fail only because of an injected fault.
+/// Name of the guarantee that actors fail only because of an injected fault.
 pub const ACTORS_STAY: &str = "actors-stay";
 
-/// Name of the promise that the cluster recovers without help once all faults are over.
+/// Name of the guarantee that the cluster recovers without help once all faults are over.
 pub const RECOVERS: &str = "recovers";
 
-/// Name of the promise that a node stops within [`STOP_WITHIN`] of the request.
+/// Name of the guarantee that a node stops within [`STOP_WITHIN`] of the request.
 pub const STOPS: &str = "stops-in-order";
 
 const STOP_WITHIN: Duration = Duration::from_secs(60);

@@ -18,9 +18,9 @@ use dfs_transport::exchange::CallError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Name of the promise that nothing uses a format level before all nodes support it and the operator has asked for it.
+/// Name of the guarantee that nothing uses a format level before all nodes support it and the operator has asked for it.
 pub const LEVEL_WAITS: &str = "level-waits-for-finalize";
-/// Name of the promise that a finalized cluster has the new level everywhere.
+/// Name of the guarantee that a finalized cluster has the new level everywhere.
 pub const LEVEL_IS_KEPT: &str = "level-is-kept";
 
 /// The user whose record gets the field of the trial level.
@@ -82,7 +82,7 @@ impl<'u> Upgrade<'u> {
             admin.raise_level(FormatLevel::TRIAL).await?;
         }
         let set = user.new_key().await?.of(SetNote { user: NOTED.to_owned(), note: self.note + 1 });
-        let (promise, level) = match user.ask(&set).await.map_err(|rejection| rejection.error) {
+        let (guarantee, level) = match user.ask(&set).await.map_err(|rejection| rejection.error) {
             Err(CallError::Refused(Refusal::LevelTooLow { .. })) if self.has_old_builds => {
                 (LEVEL_WAITS, FormatLevel::NEWEST)
             }
@@ -90,7 +90,7 @@ impl<'u> Upgrade<'u> {
             other => return fail(LEVEL_IS_KEPT, format!("the note was {}, and setting it gave {other:?}", self.note)),
         };
         self.note += u64::from(!self.has_old_builds);
-        self.operator.shared.tally.checked(promise, 1);
+        self.operator.shared.tally.checked(guarantee, 1);
         for (_, event) in admin.events(0).await? {
             if matches!(&event.decision, Decision::SettingsChanged { changes, .. } if changes.iter().any(|change| change.key == SettingKey::TrialNoteMax))
             {
@@ -101,7 +101,7 @@ impl<'u> Upgrade<'u> {
         for member in cluster.cluster.members() {
             while stored_level(member)? != level {
                 if began.elapsed() > STORED_WITHIN {
-                    return fail(promise, format!("the directory of {} does not have level {level}", member.name()));
+                    return fail(guarantee, format!("the directory of {} does not have level {level}", member.name()));
                 }
                 sleep(Duration::from_secs(1)).await;
             }
@@ -125,6 +125,6 @@ fn stored_level(member: &Member) -> Result<FormatLevel, AnyError> {
     Ok(DirectoryLevel::open(member.machine().disk().durable_copy().mount(), LevelRange::WITH_TRIAL)?.get())
 }
 
-fn fail(promise: &'static str, detail: impl ToString) -> Verdict {
-    Err(Failure::correctness(promise, detail.to_string()).into())
+fn fail(guarantee: &'static str, detail: impl ToString) -> Verdict {
+    Err(Failure::correctness(guarantee, detail.to_string()).into())
 }

@@ -1,7 +1,7 @@
 //! The command `dfs-sim list`.
 
 use super::print;
-use crate::check::final_checks::PROMISES;
+use crate::check::final_checks::GUARANTEES;
 use crate::check::invariant::Invariants;
 use crate::cluster::fault::FaultKind;
 use crate::scenario::Scenario;
@@ -32,7 +32,7 @@ fn faults() -> Vec<Entry> {
 }
 
 fn invariants() -> Vec<Entry> {
-    [Invariants::list(), PROMISES.to_vec()].concat()
+    [Invariants::list(), GUARANTEES.to_vec()].concat()
 }
 
 #[derive(Serialize)]

@@ -99,7 +99,7 @@ pub(super) fn print_failure(summary: &RunSummary, report: &RunReport<Verdict>) {
         summary.spec.seed,
         summary.spec.scenario,
         summary.build,
-        failure.promise,
+        failure.guarantee,
         failure.detail,
         failure.replay
     ));

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Name of the promise that a run ends within its real-time limit. A slow computer alone can break only this promise.
+/// Name of the guarantee that a run ends within its real-time limit. A slow computer alone can break only this guarantee.
 pub const ENDS_IN_REAL_TIME: &str = "run-ends-in-real-time";
 
 /// What was run: everything that is needed to repeat the run.
@@ -32,7 +32,7 @@ pub struct RunSummary {
     #[serde(flatten)]
     pub spec: RunSpec,
     pub build: String,
-    /// True if no promise was broken.
+    /// True if no guarantee was broken.
     pub held: bool,
     /// True if the run was ended early on request, before its scenario was complete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -74,7 +74,8 @@ pub struct RecoveryTimes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureSummary {
     pub kind: String,
-    pub promise: String,
+    #[serde(rename = "promise")]
+    pub guarantee: String,
     pub detail: String,
     /// The command that repeats the failed run.
     pub replay: String,
@@ -172,15 +173,15 @@ impl RecoveryTimes {
 
 impl FailureSummary {
     pub fn new(failure: &Failure, spec: &RunSpec, build: &str) -> FailureSummary {
-        let Failure { kind, promise, detail } = failure;
-        let (kind, promise) = (kind.word().to_owned(), (*promise).to_owned());
-        FailureSummary { kind, promise, detail: detail.clone(), replay: spec.replay(build) }
+        let Failure { kind, guarantee, detail } = failure;
+        let (kind, guarantee) = (kind.word().to_owned(), (*guarantee).to_owned());
+        FailureSummary { kind, guarantee, detail: detail.clone(), replay: spec.replay(build) }
     }
 }
 
 impl fmt::Display for FailureSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}", self.kind, self.promise, self.detail)
+        write!(f, "{}: {}: {}", self.kind, self.guarantee, self.detail)
     }
 }
 
@@ -190,10 +191,10 @@ mod tests {
 
     #[test]
     fn the_replay_command_has_all_arguments() {
-        let spec = RunSpec { scenario: "life".to_owned(), seed: 7, hours: None };
-        assert_eq!(spec.replay("0.1.0+ab"), "dfs-sim replay --scenario life --seed 7 --build 0.1.0+ab");
+        let spec = RunSpec { scenario: "random".to_owned(), seed: 7, hours: None };
+        assert_eq!(spec.replay("0.1.0+ab"), "dfs-sim replay --scenario random --seed 7 --build 0.1.0+ab");
         let spec = RunSpec { hours: Some(2.5), ..spec };
-        assert_eq!(spec.replay("0.1.0"), "dfs-sim replay --scenario life --seed 7 --hours 2.5 --build 0.1.0");
+        assert_eq!(spec.replay("0.1.0"), "dfs-sim replay --scenario random --seed 7 --hours 2.5 --build 0.1.0");
     }
 
     #[test]

@@ -17,13 +17,13 @@ use tracing::level_filters::LevelFilter;
 const EXAMPLES: &str = "\
 Examples:
   dfs-sim run --seed 7
-  dfs-sim run life --seed 7
+  dfs-sim run random --seed 7
   dfs-sim run --seed 7 --hours 2
   dfs-sim run --seed 7 --json
 
 If the run fails, its trace is written to the file of --trace, or else to dfs-sim-<SCENARIO>-<SEED>.trace in the current directory. It does not include packets.";
 
-/// Run one seed and check all promises
+/// Run one seed and check all guarantees
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RunArgs {

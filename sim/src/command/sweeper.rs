@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Name of the promise that all runs of a seed give the same trace.
+/// Name of the guarantee that all runs of a seed give the same trace.
 pub const REPEATS: &str = "seed-gives-same-trace";
 /// The failure kind that is reported if two runs of a seed differ.
 pub const DETERMINISM: &str = "determinism";
@@ -104,14 +104,14 @@ pub async fn run(
 async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<SweepEntry>> {
     let launch = &settings.launch;
     let Some(mut summary) = launch.run(seed).await? else { return Ok(None) };
-    let out_of_time = |promise: &str| promise == ENDS_IN_REAL_TIME;
+    let out_of_time = |guarantee: &str| guarantee == ENDS_IN_REAL_TIME;
     // A run that has reached the real-time limit may end at another point the next time.
-    let comparable = !summary.failure.as_ref().is_some_and(|failure| out_of_time(&failure.promise));
+    let comparable = !summary.failure.as_ref().is_some_and(|failure| out_of_time(&failure.guarantee));
     if !comparable || !is_repeated(seed, settings.twice_percent) {
         return Ok(Some(SweepEntry { summary, repetition: None }));
     }
     let Some(again) = launch.run(seed).await? else { return Ok(None) };
-    if again.trace == summary.trace || again.failure.is_some_and(|failure| out_of_time(&failure.promise)) {
+    if again.trace == summary.trace || again.failure.is_some_and(|failure| out_of_time(&failure.guarantee)) {
         return Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Same) }));
     }
     let detail = match divergence::find(launch, seed).await? {
@@ -121,6 +121,6 @@ async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<Swee
     let replay = summary.spec.replay(&summary.build);
     summary.held = false;
     summary.failure =
-        Some(FailureSummary { kind: DETERMINISM.to_owned(), promise: REPEATS.to_owned(), detail, replay });
+        Some(FailureSummary { kind: DETERMINISM.to_owned(), guarantee: REPEATS.to_owned(), detail, replay });
     Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Differs) }))
 }

@@ -103,8 +103,8 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
 
 fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), AnyError> {
     let mut office = world.add_machine("authority");
-    let life = office.boot();
-    let authority = Authority::create(&life.world)?;
+    let random_run = office.boot();
+    let authority = Authority::create(&random_run.world)?;
     let machines: Vec<Machine> = (1..=NODES).map(|number| world.add_machine(&format!("n{number}"))).collect();
     let destinations: Arc<[Destination]> = (1..=NODES)
         .zip(&machines)
@@ -116,7 +116,7 @@ fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), An
         .collect();
     let mut nodes = Vec::new();
     for (number, mut machine) in (1..=NODES).zip(machines) {
-        let now = life.world.wall_clock.now();
+        let now = random_run.world.wall_clock.now();
         let issued = authority.issue(Role::Storage, &number.to_string(), CERTIFICATE_VALIDITY, now)?;
         let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
         let peers = start(number, &mut machine, &identity, &destinations, world.trace())?;

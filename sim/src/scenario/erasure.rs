@@ -22,9 +22,9 @@ use files::Files;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Name of the promise that each group reaches the stage that the settings ask for, and has no copy too many or too few.
+/// Name of the guarantee that each group reaches the stage that the settings ask for, and has no copy too many or too few.
 const SETTLES: &str = "conversions-end";
-/// Name of the promise that a cluster at rest survives what the manual says, without counting on repair.
+/// Name of the guarantee that a cluster at rest survives what the manual says, without counting on repair.
 const HAS_MARGIN: &str = "stripes-are-spread";
 
 /// The number of periods in a life.
@@ -37,7 +37,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LAYOUTS: [&[u64]; 4] = [&[2, 2, 2], &[3, 2, 2], &[2, 2, 2, 1], &[2, 1, 1, 1, 1, 1, 1]];
 
 /// A cluster, and what it must contain.
-struct CodedLife {
+struct ErasureRun {
     cluster: TestCluster,
     users: Vec<User>,
     shared: SharedRecords,
@@ -76,21 +76,22 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         .await?;
     let (cluster, shared) =
         (TestCluster::new(world, cluster, &users), SharedRecords::new(world.tally().clone(), world.trace().clone()));
-    let mut life = CodedLife { cluster, users, shared, hosts, files: Files::default(), plan, random, is_on: false };
-    life.cluster.until_whole(&life.users[0]).await?;
-    Files::create_bucket(life.client()).await?;
-    life.cluster.snapshot(life.plan.victim)?;
-    Box::pin(life.write_file()).await?;
-    life.switch(true).await?;
-    Box::pin(life.write_file()).await?;
+    let mut random_run =
+        ErasureRun { cluster, users, shared, hosts, files: Files::default(), plan, random, is_on: false };
+    random_run.cluster.until_whole(&random_run.users[0]).await?;
+    Files::create_bucket(random_run.client()).await?;
+    random_run.cluster.snapshot(random_run.plan.victim)?;
+    Box::pin(random_run.write_file()).await?;
+    random_run.switch(true).await?;
+    Box::pin(random_run.write_file()).await?;
     for _ in 0..PERIODS {
-        Box::pin(life.work_with_faults()).await?;
-        Box::pin(life.operate()).await?;
+        Box::pin(random_run.work_with_faults()).await?;
+        Box::pin(random_run.operate()).await?;
     }
-    Box::pin(life.settle()).await?;
-    life.files.read_all(life.client(), &life.shared).await?;
-    life.cluster.check_invariants(&life.shared.oracle, InspectionDepth::Everything)?;
-    life.cluster.end(life.users, before, Shutdown::PowerCut).await
+    Box::pin(random_run.settle()).await?;
+    random_run.files.read_all(random_run.client(), &random_run.shared).await?;
+    random_run.cluster.check_invariants(&random_run.shared.oracle, InspectionDepth::Everything)?;
+    random_run.cluster.end(random_run.users, before, Shutdown::PowerCut).await
 }
 
 /// Lets some time pass, and checks the invariants meanwhile.
@@ -105,7 +106,7 @@ async fn watch(cluster: &mut TestCluster, shared: &SharedRecords, time: Duration
     }
 }
 
-impl CodedLife {
+impl ErasureRun {
     fn client(&self) -> &Client {
         self.users[0].client()
     }
@@ -116,7 +117,7 @@ impl CodedLife {
 
     /// Reads while faults come and go. A read may fail, but must not return wrong bytes. Ends with all nodes running.
     async fn work_with_faults(&mut self) -> Verdict {
-        let CodedLife { cluster, users, shared, files, plan, random, .. } = self;
+        let ErasureRun { cluster, users, shared, files, plan, random, .. } = self;
         let (mut reads, mut has_destroyed) = (random.fork(), false);
         // The faults that bring back an older disk restore these states.
         for victim in plan.metadata_victim.into_iter().chain(random.chance(500_000).then_some(plan.victim)) {

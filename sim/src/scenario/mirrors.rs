@@ -28,13 +28,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tree::Contents;
 
-/// Name of the promise that each checkpoint equals its snapshot at the source.
+/// Name of the guarantee that each checkpoint equals its snapshot at the source.
 const EQUALS_SOURCE: &str = "mirrors-equal-sources";
-/// Name of the promise that a mirror catches up when the faults are over.
+/// Name of the guarantee that a mirror catches up when the faults are over.
 const CATCHES_UP: &str = "mirrors-catch-up";
-/// Name of the promise that each acknowledged write is in the tree or in a snapshot, whatever the switches.
+/// Name of the guarantee that each acknowledged write is in the tree or in a snapshot, whatever the switches.
 const KEEPS_WRITES: &str = "switches-keep-writes";
-/// Name of the promise that `status` shows a mirror that cannot go on.
+/// Name of the guarantee that `status` shows a mirror that cannot go on.
 const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
 
 /// The number of periods in a life.
@@ -58,7 +58,7 @@ const FAULTS: [FaultKind; 10] = [
 ];
 
 /// Two sites, and what is known of them.
-struct MirrorLife<'s> {
+struct MirrorRun<'s> {
     direction: Direction<'s>,
     /// The clusters of the source and of the target.
     clusters: [TestCluster; 2],
@@ -89,27 +89,28 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let options = TargetOptions { pace, ..TargetOptions::default() };
     let direction = Direction::add([&first, &second], [&mut one, &mut other], &options).await?;
     let (journal, scheduled) = Default::default();
-    let mut life = MirrorLife { direction, clusters: [one, other], link, limits, options, random, journal, scheduled };
+    let mut random_run =
+        MirrorRun { direction, clusters: [one, other], link, limits, options, random, journal, scheduled };
     for _ in 0..PERIODS {
-        Box::pin(life.work_with_faults()).await?;
-        life.check_checkpoint().await?;
-        life.check_schedules().await?;
-        Box::pin(life.operate()).await?;
+        Box::pin(random_run.work_with_faults()).await?;
+        random_run.check_checkpoint().await?;
+        random_run.check_schedules().await?;
+        Box::pin(random_run.operate()).await?;
     }
-    life.catch_up().await?;
-    Box::pin(life.survive_panics()).await?;
-    life.check_journal().await?;
-    let MirrorLife { mut clusters, direction, .. } = life;
+    random_run.catch_up().await?;
+    Box::pin(random_run.survive_panics()).await?;
+    random_run.check_journal().await?;
+    let MirrorRun { mut clusters, direction, .. } = random_run;
     if !std::ptr::eq(direction.source, &first) {
         clusters.reverse();
     }
     site::end([first, second], clusters, before).await
 }
 
-impl MirrorLife<'_> {
+impl MirrorRun<'_> {
     /// Writes, copies and compares while faults come and go. Ends with both clusters whole.
     async fn work_with_faults(&mut self) -> Verdict {
-        let MirrorLife { direction, clusters, random, journal, limits, link, .. } = self;
+        let MirrorRun { direction, clusters, random, journal, limits, link, .. } = self;
         let (mut writes, mut rounds) = (random.fork(), random.fork());
         let write = async {
             loop {

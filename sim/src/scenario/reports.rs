@@ -23,7 +23,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_transport::exchange::CallError;
 
-/// Name of the promise that reports of copies that cannot exist are refused.
+/// Name of the guarantee that reports of copies that cannot exist are refused.
 const REPORTS_ARE_CHECKED: &str = "reports-are-checked";
 
 const STORAGE_NODES: u64 = 4;

@@ -68,24 +68,24 @@ async fn draw_on_libraries(world: &SimWorld) -> Verdict {
 
 /// Boots a machine, checks its durable data, and starts its tasks.
 fn start(world: &SimWorld, machine: &mut Machine, peers: &[SocketAddr], durable: &Arc<AtomicU64>) -> Verdict {
-    let life = machine.boot();
-    let found = check(machine.name(), &life, durable.load(Ordering::Relaxed))?;
+    let random_run = machine.boot();
+    let found = check(machine.name(), &random_run, durable.load(Ordering::Relaxed))?;
     world.trace().record("found", format_args!("{} {found}", machine.name()));
-    life.world.scope.spawn_request(chatter(
-        life.clone(),
+    random_run.world.scope.spawn_request(chatter(
+        random_run.clone(),
         machine.socket_address(PORT),
         peers.to_vec(),
         world.trace().clone(),
     ));
-    life.world.scope.spawn_request(write(life.clone(), found, durable.clone()));
+    random_run.world.scope.spawn_request(write(random_run.clone(), found, durable.clone()));
     Ok(())
 }
 
 /// Returns how many numbers are in both the file and the key-value store of the machine. Fails if there are fewer than
 /// `durable`, the count of numbers that must survive a crash.
-fn check(machine: &str, life: &MachineResources, durable: u64) -> Result<u64, AnyError> {
-    let file = life.disk.open("numbers", true)?;
-    let store = life.stores.open("numbers")?;
+fn check(machine: &str, random_run: &MachineResources, durable: u64) -> Result<u64, AnyError> {
+    let file = random_run.disk.open("numbers", true)?;
+    let store = random_run.stores.open("numbers")?;
     let mut found = 0;
     let mut bytes = [0; 8];
     while file.read_at(found * 8, &mut bytes)? == bytes.len()
@@ -101,13 +101,13 @@ fn check(machine: &str, life: &MachineResources, durable: u64) -> Result<u64, An
 }
 
 /// Writes consecutive numbers to the file and to the key-value store. Updates `durable`, the count of durable numbers.
-async fn write(life: MachineResources, first: u64, durable: Arc<AtomicU64>) {
-    let lane = life.world.scope.lane(dfs_core::task::TaskName::ChunkWrites);
-    let store = life.stores.open("numbers").map(Arc::new);
+async fn write(random_run: MachineResources, first: u64, durable: Arc<AtomicU64>) {
+    let worker = random_run.world.scope.worker(dfs_core::task::TaskName::ChunkWrites);
+    let store = random_run.stores.open("numbers").map(Arc::new);
     let Ok(store) = store else { return };
     for number in first.. {
-        let (disk, store) = (life.disk.clone(), store.clone());
-        let step = lane.run(move || -> Result<(), AnyError> {
+        let (disk, store) = (random_run.disk.clone(), store.clone());
+        let step = worker.run(move || -> Result<(), AnyError> {
             let file = disk.open("numbers", true)?;
             file.write_at(number * 8, &[IoSlice::new(&(number + 1).to_le_bytes())])?;
             let mut batch = Batch::new();
@@ -125,18 +125,18 @@ async fn write(life: MachineResources, first: u64, durable: Arc<AtomicU64>) {
             Ok(Ok(())) => {}
             _ => return,
         }
-        tokio::time::sleep(life.world.entropy.jitter(Duration::from_millis(20))).await;
+        tokio::time::sleep(random_run.world.entropy.jitter(Duration::from_millis(20))).await;
     }
 }
 
 /// Sends random packets to random machines, and records the packets that arrive.
 async fn chatter(
-    life: MachineResources,
+    random_run: MachineResources,
     address: SocketAddr,
     peers: Vec<SocketAddr>,
     trace: crate::world::trace::Trace,
 ) {
-    let Ok(socket) = life.world.network.bind(address) else { return };
+    let Ok(socket) = random_run.world.network.bind(address) else { return };
     let mut tick = tokio::time::interval(Duration::from_millis(10));
     let mut buffer = vec![0; 2 * PACKET_BYTES];
     loop {
@@ -145,7 +145,7 @@ async fn chatter(
         tokio::select! {
             _ = tick.tick() => {
                 let mut contents = vec![0; PACKET_BYTES];
-                contents[..8].copy_from_slice(&life.world.entropy.number().to_le_bytes());
+                contents[..8].copy_from_slice(&random_run.world.entropy.number().to_le_bytes());
                 let destination = peers[usize::from(contents[0]) % peers.len()];
                 let packet = Transmit { destination, ecn: None, contents: &contents, segment_size: None, src_ip: None };
                 let _ = socket.try_send(&packet);

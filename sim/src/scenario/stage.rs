@@ -1,14 +1,13 @@
-//! The steps of stories, which are scripted tests.
+//! The steps of scenarios, which are scripted tests.
 //!
 //! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that fails ends the
-//! story: it records the failure and never returns.
+//! scenario: it records the failure and never returns.
 
 mod certificates;
 mod copies;
 mod fault;
 mod growth;
 mod history;
-mod keepers;
 mod lock;
 mod losses;
 mod metadata;
@@ -19,6 +18,7 @@ mod objects;
 mod operation;
 mod operator;
 mod packets;
+mod references;
 mod repair;
 mod retirement;
 mod task_panic;
@@ -46,13 +46,13 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Name of the promise that every step of a story (a scripted test) succeeds.
+/// Name of the guarantee that every step of a scenario (a scripted test) succeeds.
 const STEPS_SUCCEED: &str = "every-step-succeeds";
 
 /// Time between two checks of a condition that a step waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The cluster and the users of a story (a scripted test). Clones share them.
+/// The cluster and the users of a scenario (a scripted test). Clones share them.
 #[derive(Clone)]
 pub struct Stage<'s> {
     cluster: &'s Mutex<TestCluster>,
@@ -65,20 +65,20 @@ pub struct Stage<'s> {
 }
 
 impl<'s> Stage<'s> {
-    /// Creates a stage, which runs the steps of a story (a scenario with fixed steps). User 1 performs the operations.
+    /// Creates a stage, which runs the steps of a scenario (a scenario with fixed steps). User 1 performs the operations.
     /// User 2 checks the state of the cluster for the steps, so faults must not affect the replies to user 2.
     pub fn new(cluster: &'s Mutex<TestCluster>, users: &'s [CheckedUser<'s>]) -> Stage<'s> {
         Stage { cluster, users, user: users[0], time_limit: None, background: Rc::default(), failure: Rc::default() }
     }
 
-    /// Runs a story to its end, including the operations that it has started in the background.
+    /// Runs a scenario to its end, including the operations that it has started in the background.
     ///
     /// # Errors
     /// Returns the first failure of a step.
-    pub async fn run(&self, story: impl Future<Output = ()>) -> Verdict {
-        let mut story = pin!(story.fuse());
+    pub async fn run(&self, scripted: impl Future<Output = ()>) -> Verdict {
+        let mut scripted = pin!(scripted.fuse());
         poll_fn(|context| {
-            let _ = story.as_mut().poll(context);
+            let _ = scripted.as_mut().poll(context);
             let mut background = self.background.borrow_mut();
             while let Poll::Ready(Some(ended)) = background.poll_next_unpin(context) {
                 if let Err(failure) = ended {
@@ -87,7 +87,7 @@ impl<'s> Stage<'s> {
             }
             match self.failure.take() {
                 Some(failure) => Poll::Ready(Err(failure.into())),
-                None if story.is_terminated() && background.is_empty() => Poll::Ready(Ok(())),
+                None if scripted.is_terminated() && background.is_empty() => Poll::Ready(Ok(())),
                 None => Poll::Pending,
             }
         })

@@ -19,33 +19,35 @@ use dfs_core::wire::metadata::{
     ObjectProperties, OpenObject, Quota, RetentionMode, RetentionPeriod, UploadTarget, Versioning, posix_mode,
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
-use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Door, Doors, Facts, Kind, METADATA, Operation};
+use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation};
 
 /// The simulated interfaces (client, mount and S3) to one place.
-pub struct SimulatedDoors<'w> {
+pub struct SimulatedInterfaces<'w> {
     admin: &'w User,
     name: FileName,
     directory: InodeId,
     kernel: Kernel,
     signed: Client,
-    /// The doors to the target of its mirror.
-    target: Option<Box<SimulatedDoors<'w>>>,
+    /// The interfaces to the target of its mirror.
+    target: Option<Box<SimulatedInterfaces<'w>>>,
 }
 
-impl<'w> SimulatedDoors<'w> {
+impl<'w> SimulatedInterfaces<'w> {
     /// Creates a place, and its owner. Must run in the process of `admin`.
-    pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedDoors<'w>, AnyError> {
-        let mut doors = SimulatedDoors::named(admin, gateway, place, place.directory()).await?;
+    pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedInterfaces<'w>, AnyError> {
+        let mut interfaces = SimulatedInterfaces::named(admin, gateway, place, place.directory()).await?;
         if place == Place::Mirrored {
-            let target = SimulatedDoors::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
-            let [source_role, target_role] = [&doors, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
+            let target =
+                SimulatedInterfaces::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
+            let [source_role, target_role] =
+                [&interfaces, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
             let user = &admin.client().identity().name;
             admin.client().users().add(user, None).await?;
             source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
             target_role.add(&source_role, &Default::default()).await?;
-            doors.target = Some(Box::new(target));
+            interfaces.target = Some(Box::new(target));
         }
-        Ok(doors)
+        Ok(interfaces)
     }
 
     async fn named(
@@ -53,7 +55,7 @@ impl<'w> SimulatedDoors<'w> {
         gateway: &Gateway,
         place: Place,
         owner: String,
-    ) -> Result<SimulatedDoors<'w>, AnyError> {
+    ) -> Result<SimulatedInterfaces<'w>, AnyError> {
         let (client, (user, group)) = (admin.client(), DIRECTORY_OWNER);
         let name = FileName::new(&owner)?;
         let attributes = FileAttributes {
@@ -80,7 +82,7 @@ impl<'w> SimulatedDoors<'w> {
             let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
             client.buckets().change(directory, BucketChange::Locking(Locking { default })).await?;
         }
-        Ok(SimulatedDoors { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
+        Ok(SimulatedInterfaces { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
     }
 
     async fn use_client(&self, operation: &Operation) -> Result<(), AnyError> {
@@ -146,18 +148,18 @@ impl<'w> SimulatedDoors<'w> {
         Ok(Box::pin(put).await.map(drop)?)
     }
 
-    async fn find(&mut self, door: Door, name: &str) -> Result<Option<Facts>, AnyError> {
+    async fn find(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, AnyError> {
         let metadata = |has: &dyn Fn(&String) -> bool| {
             METADATA.into_iter().filter(|it| has(&format!("{METADATA_ATTRIBUTE}{it}"))).collect()
         };
-        Ok(Some(match door {
-            Door::Client => {
+        Ok(Some(match interface {
+            Interface::Client => {
                 let (client, name) = (self.admin.client(), self.name.join(name.as_bytes())?);
                 let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else { return Ok(None) };
                 let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
                 Facts { bytes: Box::pin(client.get(&name.to_string())).await?, mode, ..Facts::default() }
             }
-            Door::Mount => {
+            Interface::Mount => {
                 let bytes = match self.kernel.execute(&Call::ReadFile(name.to_owned())).await {
                     Ok(Reply::Bytes(bytes)) => bytes.into(),
                     Ok(_) | Err(Errno::NOENT) => return Ok(None),
@@ -178,7 +180,7 @@ impl<'w> SimulatedDoors<'w> {
                     metadata: metadata(&|name| names.contains(name)),
                 }
             }
-            Door::S3 => {
+            Interface::S3 => {
                 let open = OpenObject {
                     key: ObjectKey::new(self.directory, name)?,
                     version: None,
@@ -203,17 +205,17 @@ impl<'w> SimulatedDoors<'w> {
     }
 }
 
-impl Doors for SimulatedDoors<'_> {
+impl Interfaces for SimulatedInterfaces<'_> {
     async fn perform(&mut self, operation: &Operation) -> Result<(), String> {
-        match operation.door {
-            Door::Client => Box::pin(self.use_client(operation)).await.map_err(|error| error.to_string()),
-            Door::Mount => Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string()),
-            Door::S3 => Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string()),
+        match operation.interface {
+            Interface::Client => Box::pin(self.use_client(operation)).await.map_err(|error| error.to_string()),
+            Interface::Mount => Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string()),
+            Interface::S3 => Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string()),
         }
     }
 
-    async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String> {
-        Box::pin(self.find(door, name)).await.map_err(|error| error.to_string())
+    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String> {
+        Box::pin(self.find(interface, name)).await.map_err(|error| error.to_string())
     }
 
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {

@@ -22,7 +22,7 @@ use crate::check::history::History;
 use crate::check::linearizability;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::{Gateway, User};
-use crate::scenario::life::WORKS_AFTER_FAULTS;
+use crate::scenario::random_run::WORKS_AFTER_FAULTS;
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END, SharedRecords};
 use crate::workload::mount::Kernel;
 use crate::workload::work_gate::WorkGate;
@@ -53,7 +53,7 @@ pub const GATEWAYS: u64 = 2;
 /// The user who owns the buckets. It has no certificate.
 const OWNER: &str = "sam";
 
-/// The keys that all doors share. The directory of the last one comes and goes.
+/// The keys that all interfaces share. The directory of the last one comes and goes.
 const KEYS: [&str; 3] = ["a", "b", "d/c"];
 
 /// Probability that a gateway is killed in a step, in parts per million.

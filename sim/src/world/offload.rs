@@ -6,7 +6,7 @@
 
 use crate::world::disk::SimDisk;
 use crate::world::random::{Random, Seed};
-use dfs_transport::world::{Job, LaneQueue, Offload, Scope, TaskThread};
+use dfs_transport::world::{Job, Offload, Scope, TaskThread, WorkerQueue};
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl SimOffload {
         self.state().delays = delays;
     }
 
-    /// Returns the maximum number of jobs that any lane has had at once, including the running one. A lane is a worker
+    /// Returns the maximum number of jobs that any worker has had at once, including the running one. A worker is a worker
     /// that runs its jobs one after the other.
     pub fn most_queued(&self) -> u64 {
         self.state().most_queued
@@ -121,7 +121,7 @@ impl SimOffload {
 }
 
 impl Offload for SimOffload {
-    fn lane(&self, scope: &Scope, _: &str) -> Arc<dyn LaneQueue> {
+    fn worker(&self, scope: &Scope, _: &str) -> Arc<dyn WorkerQueue> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let offload = self.clone();
         let queued = Arc::<AtomicU64>::default();
@@ -151,12 +151,12 @@ impl Offload for SimOffload {
 
 struct QueuedJobs {
     jobs: mpsc::UnboundedSender<Job>,
-    /// Number of jobs in this lane whose result has not been delivered yet.
+    /// Number of jobs in this worker whose result has not been delivered yet.
     queued: Arc<AtomicU64>,
     offload: SimOffload,
 }
 
-impl LaneQueue for QueuedJobs {
+impl WorkerQueue for QueuedJobs {
     fn post(&self, job: Job) {
         // Sending fails if the node was killed. Dropping the job reports that to its sender.
         if self.jobs.send(job).is_ok() {
@@ -180,22 +180,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lane_delivers_in_order_and_stops_after_a_panic() {
+    async fn a_worker_delivers_in_order_and_stops_after_a_panic() {
         let scope = scope();
-        let lane = scope.lane(TaskName::ChunkWrites);
+        let worker = scope.worker(TaskName::ChunkWrites);
         let delivered: Arc<Mutex<Vec<u32>>> = Arc::default();
         for number in 0..20 {
             let delivered = delivered.clone();
-            lane.post(move || number, move |number| delivered.lock().push(number));
+            worker.post(move || number, move |number| delivered.lock().push(number));
         }
-        assert_eq!(lane.run(|| 7).await.unwrap(), 7);
+        assert_eq!(worker.run(|| 7).await.unwrap(), 7);
         assert_eq!(*delivered.lock(), (0..20).collect::<Vec<_>>());
 
-        assert!(lane.run(|| panic!("a job that fails")).await.is_err());
-        assert!(lane.run(|| 7).await.is_err());
+        assert!(worker.run(|| panic!("a job that fails")).await.is_err());
+        assert!(worker.run(|| 7).await.is_err());
         assert!(scope.failure().is_some());
 
-        drop(lane);
+        drop(worker);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(scope.task_count(), 0, "the worker ends with its last handle");
     }
@@ -257,10 +257,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_longest_queue_of_any_lane_is_recorded() {
+    async fn the_longest_queue_of_any_worker_is_recorded() {
         let offload = SimOffload::new(Seed::new(1), WorkDelays::default());
         let scope = Scope::new("test", Arc::new(offload.clone()));
-        let (one, other) = (scope.lane(TaskName::ChunkWrites), scope.lane(TaskName::ChunkWrites));
+        let (one, other) = (scope.worker(TaskName::ChunkWrites), scope.worker(TaskName::ChunkWrites));
         for _ in 0..3 {
             one.post(|| (), |()| {});
             other.post(|| panic!("a job that fails"), |()| {});
@@ -281,10 +281,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_killed_scope_runs_no_jobs() {
         let scope = scope();
-        let lane = scope.lane(TaskName::ChunkWrites);
+        let worker = scope.worker(TaskName::ChunkWrites);
         scope.kill();
-        assert!(lane.run(|| ()).await.is_err());
+        assert!(worker.run(|| ()).await.is_err());
         assert!(scope.blocking(|| ()).await.is_err());
-        assert!(scope.lane(TaskName::ChunkWrites).run(|| ()).await.is_err());
+        assert!(scope.worker(TaskName::ChunkWrites).run(|| ()).await.is_err());
     }
 }

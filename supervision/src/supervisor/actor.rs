@@ -3,7 +3,7 @@
 //! The pause of a back-off is a task of the tree's scope. So it delays no other child, and ends with that scope.
 
 use super::{Child, GaveUp, Intensity, STOP_WITHIN, Strategy, Tree, TreeStatus, reason};
-use crate::seat::Seat;
+use crate::slot::ActorSlot;
 use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
 use dfs_transport::world::{OwnedTask, RestartBudget, Scope};
@@ -27,7 +27,7 @@ pub(super) enum SupervisorMessage {
 type SupervisorRef = ActorRef<SupervisorMessage>;
 
 pub(super) struct SupervisorActor {
-    pub(super) seat: Seat<SupervisorMessage>,
+    pub(super) slot: ActorSlot<SupervisorMessage>,
 }
 
 pub(super) struct SupervisorState {
@@ -72,7 +72,7 @@ impl Actor for SupervisorActor {
         me: SupervisorRef,
         mut state: SupervisorState,
     ) -> Result<SupervisorState, ActorProcessingErr> {
-        self.seat.take(me.clone());
+        self.slot.take(me.clone());
         state.start_due_children(&me).await?;
         Ok(state)
     }
@@ -269,7 +269,7 @@ impl SupervisorState {
 }
 
 impl ChildEntry {
-    /// Marks the child as stopped, empties its seat, and returns its previous state.
+    /// Marks the child as stopped, empties its slot, and returns its previous state.
     fn vacate(&mut self) -> ChildState {
         (self.child.vacate)();
         std::mem::replace(&mut self.state, ChildState::Stopped)

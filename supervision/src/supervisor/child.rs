@@ -2,7 +2,7 @@
 
 use super::named::Named;
 use super::task_actor::TaskActor;
-use crate::seat::Seat;
+use crate::slot::ActorSlot;
 use dfs_core::backoff::Backoff;
 use dfs_core::task::TaskName;
 use dfs_transport::world::{Entropy, Scope};
@@ -30,33 +30,33 @@ pub struct Child {
 }
 
 impl Child {
-    /// Describes a child for a supervisor. The running actor can be reached through `seat`.
+    /// Describes a child for a supervisor. The running actor can be reached through `slot`.
     ///
     /// `make` creates the actor and its arguments, again for each restart. It receives the actor's own scope: if a
     /// background task that was spawned there fails, so does the actor.
     pub fn new<A: Actor>(
         name: &str,
-        seat: &Seat<A::Msg>,
+        slot: &ActorSlot<A::Msg>,
         make: impl Fn(Scope) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Child {
         let actor_name = name.to_owned();
-        let vacated_seat = seat.clone();
-        let seat = seat.clone();
+        let vacated_slot = slot.clone();
+        let slot = slot.clone();
 
         let start: StartChild = Box::new(move |supervisor, scope| {
             let (actor, arguments) = make(scope.clone());
             let actor = Named::new(actor, &actor_name, scope);
-            let seat = seat.clone();
+            let slot = slot.clone();
 
             Box::pin(async move {
                 #[allow(clippy::disallowed_methods, reason = "only the supervisor spawns actors")]
                 let (actor, _) = Actor::spawn_linked(None, actor, arguments, supervisor).await?;
-                seat.take(actor.clone());
+                slot.take(actor.clone());
                 Ok(actor.get_cell())
             })
         });
 
-        Child { name: name.to_owned(), start, vacate: Box::new(move || vacated_seat.leave()), pauses: None }
+        Child { name: name.to_owned(), start, vacate: Box::new(move || vacated_slot.leave()), pauses: None }
     }
 
     /// Describes an actor that receives no messages, and only runs one [permanent](Scope::spawn_permanent) task.
@@ -66,7 +66,7 @@ impl Child {
     where
         F: Future<Output: Display> + Send + 'static,
     {
-        Child::new(name, &Seat::new(), move |scope| {
+        Child::new(name, &ActorSlot::new(), move |scope| {
             let future = run(scope.clone()).map(|reason| reason.to_string()).boxed();
             (TaskActor { scope, task }, future)
         })

@@ -62,21 +62,21 @@ impl Actor for TestChild {
 async fn start(
     strategy: Strategy,
     restarts: usize,
-) -> (Supervisor, [Seat<ChildMessage>; 3], EventLog, Arc<TreeStatus>) {
+) -> (Supervisor, [ActorSlot<ChildMessage>; 3], EventLog, Arc<TreeStatus>) {
     let events = EventLog::default();
-    let seats = [Seat::new(), Seat::new(), Seat::new()];
+    let slots = [ActorSlot::new(), ActorSlot::new(), ActorSlot::new()];
     let children = ["a", "b", "c"]
         .into_iter()
-        .zip(&seats)
-        .map(|(name, seat)| {
+        .zip(&slots)
+        .map(|(name, slot)| {
             let events = events.clone();
-            Child::new(name, seat, move |_| (TestChild(name, events.clone()), ()))
+            Child::new(name, slot, move |_| (TestChild(name, events.clone()), ()))
         })
         .collect();
     let intensity = Intensity { restarts, within: Duration::from_secs(10) };
     let tree = Tree { name: "test", strategy, intensity, children };
     let status = Arc::new(TreeStatus::default());
-    (Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap(), seats, events, status)
+    (Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap(), slots, events, status)
 }
 
 async fn wait_for(events: &EventLog, expected: &[&str]) {
@@ -89,29 +89,29 @@ async fn wait_for(events: &EventLog, expected: &[&str]) {
     assert_eq!(*events.lock(), expected);
 }
 
-async fn ping(seat: &Seat<ChildMessage>) -> Result<&'static str, crate::seat::AskError> {
-    seat.ask(ChildMessage::Ping, Instant::now() + Duration::from_secs(5)).await
+async fn ping(slot: &ActorSlot<ChildMessage>) -> Result<&'static str, crate::slot::AskError> {
+    slot.ask(ChildMessage::Ping, Instant::now() + Duration::from_secs(5)).await
 }
 
 #[tokio::test(start_paused = true)]
 async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
-    let (supervisor, seats, events, _) = start(Strategy::OneForOne, 3).await;
-    let scope_of = async |seat: &Seat<ChildMessage>| {
-        seat.ask(ChildMessage::GetScope, Instant::now() + Duration::from_secs(5)).await
+    let (supervisor, slots, events, _) = start(Strategy::OneForOne, 3).await;
+    let scope_of = async |slot: &ActorSlot<ChildMessage>| {
+        slot.ask(ChildMessage::GetScope, Instant::now() + Duration::from_secs(5)).await
     };
-    assert_eq!(scope_of(&seats[1]).await.unwrap().as_deref(), Some("node"));
-    assert!(seats[1].cast(ChildMessage::Panic).is_ok());
+    assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
+    assert!(slots[1].cast(ChildMessage::Panic).is_ok());
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
-    assert_eq!(scope_of(&seats[1]).await.unwrap().as_deref(), Some("node"));
+    assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
     supervisor.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_restarts_the_actor_in_its_seat_and_is_counted() {
-    let (supervisor, seats, events, status) = start(Strategy::OneForOne, 3).await;
-    seats[1].cast(ChildMessage::Panic).ok().unwrap();
+async fn a_panic_restarts_the_actor_in_its_slot_and_is_counted() {
+    let (supervisor, slots, events, status) = start(Strategy::OneForOne, 3).await;
+    slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
-    assert_eq!(ping(&seats[1]).await, Ok("b"));
+    assert_eq!(ping(&slots[1]).await, Ok("b"));
     assert_eq!(status.restarts(), 1);
     let actors = status.actors();
     let summary: Vec<_> = actors.iter().map(|actor| (actor.name.as_str(), actor.running, actor.restarts)).collect();
@@ -124,33 +124,33 @@ async fn a_panic_restarts_the_actor_in_its_seat_and_is_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn children_started_after_a_failed_one_restart_with_it() {
-    let (supervisor, seats, events, _) = start(Strategy::RestForOne, 3).await;
-    seats[1].cast(ChildMessage::Panic).ok().unwrap();
+    let (supervisor, slots, events, _) = start(Strategy::RestForOne, 3).await;
+    slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "-c", "+b", "+c"]).await;
-    assert_eq!(ping(&seats[2]).await, Ok("c"));
+    assert_eq!(ping(&slots[2]).await, Ok("c"));
     supervisor.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn children_stop_in_reverse_order_and_leave_their_seats() {
-    let (supervisor, seats, events, _) = start(Strategy::OneForOne, 3).await;
+async fn children_stop_in_reverse_order_and_leave_their_slots() {
+    let (supervisor, slots, events, _) = start(Strategy::OneForOne, 3).await;
     supervisor.stop().await;
     wait_for(&events, &["+a", "+b", "+c", "-c", "-b", "-a"]).await;
-    assert_eq!(ping(&seats[0]).await, Err(crate::seat::AskError::Vacant));
+    assert_eq!(ping(&slots[0]).await, Err(crate::slot::AskError::Vacant));
 }
 
 #[tokio::test(start_paused = true)]
 async fn too_many_panics_end_the_tree_with_the_reason() {
-    let (supervisor, seats, _, _) = start(Strategy::OneForOne, 2).await;
+    let (supervisor, slots, _, _) = start(Strategy::OneForOne, 2).await;
     for round in 0..3 {
         timeout(Duration::from_secs(5), async {
-            while ping(&seats[0]).await.is_err() {
+            while ping(&slots[0]).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         })
         .await
         .unwrap_or_else(|_| panic!("the actor is restarted before round {round}"));
-        seats[0].cast(ChildMessage::Panic).ok().unwrap();
+        slots[0].cast(ChildMessage::Panic).ok().unwrap();
     }
     let reason = timeout(Duration::from_secs(5), supervisor.gave_up()).await.unwrap();
     assert!(
@@ -202,8 +202,8 @@ impl TestTree {
 struct PermitHolder(Scope);
 
 impl PermitHolder {
-    fn child(seat: &Seat<ChildMessage>, permits: Arc<Semaphore>) -> Child {
-        Child::new("holder", seat, move |scope| (PermitHolder(scope), permits.clone()))
+    fn child(slot: &ActorSlot<ChildMessage>, permits: Arc<Semaphore>) -> Child {
+        Child::new("holder", slot, move |scope| (PermitHolder(scope), permits.clone()))
     }
 }
 
@@ -250,9 +250,9 @@ fn with_backoff(child: Child) -> Child {
     child.with_backoff(Backoff::new(1_000, 4_000), &Entropy::new(NoJitter))
 }
 
-fn logged_child(name: &'static str, seat: &Seat<ChildMessage>, events: &EventLog) -> Child {
+fn logged_child(name: &'static str, slot: &ActorSlot<ChildMessage>, events: &EventLog) -> Child {
     let events = events.clone();
-    Child::new(name, seat, move |_| (TestChild(name, events.clone()), ()))
+    Child::new(name, slot, move |_| (TestChild(name, events.clone()), ()))
 }
 
 #[tokio::test(start_paused = true)]
@@ -280,11 +280,11 @@ async fn a_permanent_task_that_returns_restarts_its_actor() {
 
 #[tokio::test(start_paused = true)]
 async fn the_tasks_of_a_failed_actor_are_gone_before_it_restarts() {
-    let seat = Seat::new();
-    let tree = TestTree::start(vec![PermitHolder::child(&seat, Arc::new(Semaphore::new(1)))]).await;
+    let slot = ActorSlot::new();
+    let tree = TestTree::start(vec![PermitHolder::child(&slot, Arc::new(Semaphore::new(1)))]).await;
     sleep(MOMENT).await;
 
-    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    assert!(slot.cast(ChildMessage::Panic).is_ok());
     sleep(MOMENT).await;
 
     tree.assert_restarted("on purpose");
@@ -292,9 +292,9 @@ async fn the_tasks_of_a_failed_actor_are_gone_before_it_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn an_actor_that_hangs_after_its_task_failed_is_killed_and_restarts() {
-    let seat = Seat::new();
-    let tree = TestTree::start(vec![PermitHolder::child(&seat, Arc::new(Semaphore::new(1)))]).await;
-    assert!(seat.cast(ChildMessage::Hang).is_ok());
+    let slot = ActorSlot::new();
+    let tree = TestTree::start(vec![PermitHolder::child(&slot, Arc::new(Semaphore::new(1)))]).await;
+    assert!(slot.cast(ChildMessage::Hang).is_ok());
     sleep(MOMENT).await;
 
     tree.scope.inject_panic(TASK, 0);
@@ -317,7 +317,7 @@ async fn a_panic_of_the_supervisor_is_reported_and_ends_its_children() {
     let tree = TestTree::start(vec![Child::task("a", TASK, hold)]).await;
 
     // The supervisor itself calls the function that creates an actor.
-    tree.dynamic.add(Child::new::<TestChild>("b", &Seat::new(), |_| panic!("on purpose")));
+    tree.dynamic.add(Child::new::<TestChild>("b", &ActorSlot::new(), |_| panic!("on purpose")));
     sleep(MOMENT).await;
 
     assert_eq!(tree.gave_up().await, Some(GaveUp::SupervisorPanicked));
@@ -337,19 +337,19 @@ async fn a_stop_is_no_failure_and_cancels_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
-    let seat = Seat::new();
+    let slot = ActorSlot::new();
     let other_events = EventLog::default();
-    let child = with_backoff(logged_child("a", &seat, &EventLog::default()));
-    let tree = TestTree::start(vec![child, logged_child("b", &Seat::new(), &other_events)]).await;
+    let child = with_backoff(logged_child("a", &slot, &EventLog::default()));
+    let tree = TestTree::start(vec![child, logged_child("b", &ActorSlot::new(), &other_events)]).await;
 
     for (uptime_s, pause_s) in [(0, 1), (0, 2), (0, 4), (59, 4), (60, 1)] {
         sleep(Duration::from_secs(uptime_s)).await;
-        assert!(seat.cast(ChildMessage::Panic).is_ok());
+        assert!(slot.cast(ChildMessage::Panic).is_ok());
 
         sleep(Duration::from_secs(pause_s) - MOMENT).await;
-        assert!(seat.is_vacant());
+        assert!(slot.is_vacant());
         sleep(2 * MOMENT).await;
-        assert_eq!(ping(&seat).await, Ok("a"));
+        assert_eq!(ping(&slot).await, Ok("a"));
     }
 
     assert_eq!(tree.status.restarts(), 5);
@@ -359,7 +359,7 @@ async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
 #[tokio::test(start_paused = true)]
 async fn a_child_with_a_backoff_is_retried_if_it_cannot_start() {
     let permits = Arc::new(Semaphore::new(0));
-    let tree = TestTree::start(vec![with_backoff(PermitHolder::child(&Seat::new(), permits.clone()))]).await;
+    let tree = TestTree::start(vec![with_backoff(PermitHolder::child(&ActorSlot::new(), permits.clone()))]).await;
 
     permits.add_permits(1);
     sleep(Duration::from_secs(1) + MOMENT).await;
@@ -369,26 +369,26 @@ async fn a_child_with_a_backoff_is_retried_if_it_cannot_start() {
 
 #[tokio::test(start_paused = true)]
 async fn children_are_added_replaced_and_removed_while_the_tree_runs() {
-    let seat = Seat::new();
+    let slot = ActorSlot::new();
     let events = EventLog::default();
-    let tree = TestTree::start(vec![logged_child("a", &Seat::new(), &events)]).await;
+    let tree = TestTree::start(vec![logged_child("a", &ActorSlot::new(), &events)]).await;
 
-    tree.dynamic.add(logged_child("b", &seat, &events));
-    tree.dynamic.add(logged_child("b", &seat, &events));
+    tree.dynamic.add(logged_child("b", &slot, &events));
+    tree.dynamic.add(logged_child("b", &slot, &events));
     tree.dynamic.remove("a");
     wait_for(&events, &["+a", "+b", "-b", "+b", "-a"]).await;
 
-    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    assert!(slot.cast(ChildMessage::Panic).is_ok());
     sleep(MOMENT).await;
     tree.assert_restarted("on purpose");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_child_that_is_removed_during_its_pause_does_not_restart() {
-    let seat = Seat::new();
+    let slot = ActorSlot::new();
     let events = EventLog::default();
-    let tree = TestTree::start(vec![with_backoff(logged_child("a", &seat, &events))]).await;
-    assert!(seat.cast(ChildMessage::Panic).is_ok());
+    let tree = TestTree::start(vec![with_backoff(logged_child("a", &slot, &events))]).await;
+    assert!(slot.cast(ChildMessage::Panic).is_ok());
     sleep(MOMENT).await;
 
     tree.dynamic.remove("a");

@@ -27,7 +27,7 @@ fn client(site: &Site, world: &World, identity: Identity) -> Client {
     Client::new(world, identity, [seed], settings).unwrap()
 }
 
-/// Tests promise 163 (`docs/PROMISES.md`).
+/// Tests promise 163 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goes_on() {
     let (site, world) = (Site::founded("a b"), World::production("test"));

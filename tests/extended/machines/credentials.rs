@@ -5,7 +5,7 @@ use dfs_tests::site::Site;
 use serde_json::Value;
 use std::fs;
 
-/// Tests promise 168 (`docs/PROMISES.md`).
+/// Tests promise 168 (`docs/GUARANTEES.md`).
 #[test]
 fn what_a_stolen_key_has_made_is_listed_and_ends() {
     let site = Site::founded("a1");

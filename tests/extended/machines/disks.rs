@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 
-/// Tests promise 164 (`docs/PROMISES.md`).
+/// Tests promise 164 (`docs/GUARANTEES.md`).
 #[test]
 fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     let site = Site::founded("a b c d");

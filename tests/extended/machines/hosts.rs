@@ -216,7 +216,7 @@ fn the_metadata_is_recovered_on_a_new_machine() {
 }
 
 #[test]
-fn a_disk_is_not_removed_if_the_others_have_no_room() {
+fn a_disk_is_not_removed_if_the_others_have_no_space() {
     let site = Site::of_three();
     site.run(3, "disks add b3 --same-disk").succeeds();
     site.until_whole(3, 4);

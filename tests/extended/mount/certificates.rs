@@ -6,7 +6,7 @@ use dfs_tests::needs;
 use std::fs::{self};
 use std::sync::Arc;
 
-/// Tests promises A120 and A122 (`docs/PROMISES.md`). The old key is revoked, so that the test need not wait for its end.
+/// Tests promises A120 and A122 (`docs/GUARANTEES.md`). The old key is revoked, so that the test need not wait for its end.
 #[test]
 fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     needs!();

@@ -11,7 +11,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
-/// Tests promise A230 (`docs/PROMISES.md`).
+/// Tests promise A230 (`docs/GUARANTEES.md`).
 #[test]
 fn each_call_completes_what_a_killed_one_has_begun() {
     let Some(kubelet) = start(Cluster::shared, "csi-killed") else { return };
@@ -19,7 +19,7 @@ fn each_call_completes_what_a_killed_one_has_begun() {
     live(&kubelet);
 }
 
-/// Tests promise A231 (`docs/PROMISES.md`).
+/// Tests promise A231 (`docs/GUARANTEES.md`).
 #[test]
 fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-restarts") else { return };
@@ -63,7 +63,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     assert_eq!(fs::read_dir(kubelet.path("volumes")).unwrap().count(), 0);
 }
 
-/// Tests promise A231 (`docs/PROMISES.md`).
+/// Tests promise A231 (`docs/GUARANTEES.md`).
 #[test]
 fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-sub-path") else { return };
@@ -101,7 +101,7 @@ fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     wait_until("the pod has the new file", || fs::read(pod.join("file")).is_ok_and(|read| read == b"new"));
 }
 
-/// Tests promise A232 (`docs/PROMISES.md`).
+/// Tests promise A232 (`docs/GUARANTEES.md`).
 #[test]
 fn a_stale_id_and_a_static_volume_delete_nothing() {
     let Some(kubelet) = start(Cluster::shared, "csi-ids") else { return };
@@ -199,7 +199,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     kubelet.create("w", None);
 }
 
-/// Tests promise A233 (`docs/PROMISES.md`).
+/// Tests promise A233 (`docs/GUARANTEES.md`).
 #[test]
 fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     let Some(kubelet) = start(|| Cluster::start(1, 3).into(), "csi") else { return };

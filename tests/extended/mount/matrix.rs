@@ -10,7 +10,9 @@ use dfs_tests::mount::{Mounted, lacks_root};
 use dfs_tests::needs;
 use dfs_tests::s3::S3;
 use futures_util::FutureExt;
-use model::{ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Door, Doors, Facts, Kind, METADATA, Operation, Place};
+use model::{
+    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation, Place,
+};
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -19,30 +21,30 @@ use std::process::Stdio;
 const MIRROR_USER: &str = "doors-site";
 const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
 
-struct RealDoors<'a> {
+struct RealInterfaces<'a> {
     s3: &'a S3,
     mounted: Mounted,
     place: Place,
-    /// The doors to the target of its mirror, and the client file of its user at the source.
-    target: Option<(Box<RealDoors<'a>>, std::path::PathBuf)>,
+    /// The interfaces to the target of its mirror, and the client file of its user at the source.
+    target: Option<(Box<RealInterfaces<'a>>, std::path::PathBuf)>,
 }
 
-impl RealDoors<'_> {
-    fn new(s3: &S3, place: Place) -> RealDoors<'_> {
-        let mut doors = RealDoors::named(s3, place, place.directory());
+impl RealInterfaces<'_> {
+    fn new(s3: &S3, place: Place) -> RealInterfaces<'_> {
+        let mut interfaces = RealInterfaces::named(s3, place, place.directory());
         if place == Place::Mirrored {
-            let target = RealDoors::named(s3, place, format!("{}-target", place.directory()));
-            let (source, file) = (&doors.mounted.prefix, dfs_tests::cluster::add_user(&s3.cluster, MIRROR_USER));
+            let target = RealInterfaces::named(s3, place, format!("{}-target", place.directory()));
+            let (source, file) = (&interfaces.mounted.prefix, dfs_tests::cluster::add_user(&s3.cluster, MIRROR_USER));
             s3.cluster.run(&["grant", source, "--user", MIRROR_USER, "--allow", "list,read"]).succeeds();
-            doors.with_client(async |client| {
+            interfaces.with_client(async |client| {
                 let [source, target] =
                     [source, &target.mounted.prefix].map(|name| client.mirrors(FileName::new(name).ok()));
                 source.change(MirrorChange::Allow(MIRROR_USER.to_owned())).await.unwrap();
                 target.add(&source, &Default::default()).await.unwrap();
             });
-            doors.target = Some((Box::new(target), file));
+            interfaces.target = Some((Box::new(target), file));
         }
-        doors
+        interfaces
     }
 
     fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
@@ -50,7 +52,7 @@ impl RealDoors<'_> {
         runtime.block_on(async { work(&Client::connect(self.s3.cluster.path()).await.unwrap()).await })
     }
 
-    fn named(s3: &S3, place: Place, name: String) -> RealDoors<'_> {
+    fn named(s3: &S3, place: Place, name: String) -> RealInterfaces<'_> {
         let run = |line: String| s3.cluster.run(&Vec::from_iter(line.split(' '))).succeeds();
         let set = |setting: &str, body: &str| s3.put(&format!("/{name}?{setting}")).body(body).send().succeeds();
         run(format!("mkdir {name}"));
@@ -74,7 +76,7 @@ impl RealDoors<'_> {
         let mounted = Mounted::start(s3.cluster.clone(), name, &[]);
         fs::set_permissions(&mounted.root, Permissions::from_mode(DIRECTORY_MODE)).unwrap();
         chown(&mounted.root, Some(DIRECTORY_OWNER.0), Some(DIRECTORY_OWNER.1)).unwrap();
-        RealDoors { s3, mounted, place, target: None }
+        RealInterfaces { s3, mounted, place, target: None }
     }
 
     fn name(&self, name: &str) -> String {
@@ -105,12 +107,12 @@ impl RealDoors<'_> {
     }
 }
 
-impl Doors for RealDoors<'_> {
+impl Interfaces for RealInterfaces<'_> {
     async fn perform(&mut self, operation: &Operation) -> Result<(), String> {
         let (name, other) = (self.name(operation.name), self.name(operation.other));
-        let line = match (operation.door, operation.kind) {
-            (Door::Mount, _) => return self.use_mount(operation).map_err(|error| error.to_string()),
-            (Door::S3, kind) => {
+        let line = match (operation.interface, operation.kind) {
+            (Interface::Mount, _) => return self.use_mount(operation).map_err(|error| error.to_string()),
+            (Interface::S3, kind) => {
                 let put = self.s3.put(&format!("/{name}")).body(&operation.bytes);
                 let put = METADATA.iter().fold(put, |put, name| put.header(&format!("x-amz-meta-{name}"), "1"));
                 let response = if kind == Kind::Store { put } else { self.s3.delete(&format!("/{name}")) }.send();
@@ -120,7 +122,7 @@ impl Doors for RealDoors<'_> {
             (_, Kind::Append) => format!("append -f - -n {name}"),
             (_, Kind::Rename) => {
                 // Remove the destination first, because `mv` never replaces a file.
-                if model::refusal(self.place, Door::Client, Kind::Rename).is_none() {
+                if model::refusal(self.place, Interface::Client, Kind::Rename).is_none() {
                     self.s3.cluster.run(&["rm", &other]);
                 }
                 format!("mv {name} {other}")
@@ -138,28 +140,30 @@ impl Doors for RealDoors<'_> {
         if result.code == 0 { Ok(()) } else { Err(result.stderr) }
     }
 
-    async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String> {
+    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String> {
         let (path, name) = (self.mounted.path(name), self.name(name));
         let metadata = |has: &dyn Fn(&str) -> bool| METADATA.into_iter().filter(|name| has(name)).collect();
-        Ok(match door {
-            Door::Client => {
+        Ok(match interface {
+            Interface::Client => {
                 let found =
                     serde_json::from_str::<serde_json::Value>(&self.s3.cluster.run(&["stat", "--json", &name]).stdout)
                         .ok();
                 let mode = found.and_then(|found| u32::from_str_radix(found["mode"].as_str()?, 8).ok());
                 mode.map(|mode| Facts { bytes: self.s3.cluster.get(&name), mode, ..Facts::default() })
             }
-            Door::Mount => path.metadata().ok().map(|found| {
+            Interface::Mount => path.metadata().ok().map(|found| {
                 let has = |attribute: &str| rustix::fs::getxattr(&path, attribute, &mut [0; 64]).is_ok();
                 let (bytes, owner) = (fs::read(&path).unwrap(), (found.uid(), found.gid()));
                 let metadata =
                     metadata(&|name| has(&format!("{}{name}", dfs_core::wire::metadata::METADATA_ATTRIBUTE)));
                 Facts { bytes, mode: found.mode() & 0o7777, owner, has_acl: has(ACL_ATTRIBUTE), metadata }
             }),
-            Door::S3 => Some(self.s3.get(&format!("/{name}")).send()).filter(|it| it.status != 404).map(|response| {
-                let metadata = metadata(&|name| response.header(&format!("x-amz-meta-{name}")).is_some());
-                Facts { bytes: response.succeeds().body, metadata, ..Facts::default() }
-            }),
+            Interface::S3 => {
+                Some(self.s3.get(&format!("/{name}")).send()).filter(|it| it.status != 404).map(|response| {
+                    let metadata = metadata(&|name| response.header(&format!("x-amz-meta-{name}")).is_some());
+                    Facts { bytes: response.succeeds().body, metadata, ..Facts::default() }
+                })
+            }
         })
     }
 
@@ -194,17 +198,18 @@ impl Doors for RealDoors<'_> {
 }
 
 #[test]
-fn all_doors_agree_with_one_model_in_each_kind_of_place() {
+fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     needs!();
     if lacks_root() {
         return;
     }
     let (s3, mut random) = (S3::shared(), dfs_tests::cluster::bytes(10_000, 50).into_iter());
     for place in Place::ALL {
-        let (mut doors, below) = (RealDoors::new(&s3, place), |count| usize::from(random.next().unwrap()) % count);
-        model::run(&mut doors, place, 1, below).now_or_never().expect("real doors block").unwrap();
+        let (mut interfaces, below) =
+            (RealInterfaces::new(&s3, place), |count| usize::from(random.next().unwrap()) % count);
+        model::run(&mut interfaces, place, 1, below).now_or_never().expect("real doors block").unwrap();
         // Remove the mirror, which no service runs, because other tests need a healthy cluster.
-        if let Some((target, _)) = &doors.target {
+        if let Some((target, _)) = &interfaces.target {
             s3.cluster.run(&["mirror", "remove", &target.mounted.prefix, "--yes"]).succeeds();
         }
     }
@@ -215,15 +220,15 @@ fn the_manual_has_the_table_of_the_matrix() {
     let mut table =
         "| door | operation | directory | with a quota | bucket | with snapshots | source of a mirror | with versioning | with object lock |\n".to_owned();
     table += "|---|---|---|---|---|---|---|---|---|\n";
-    for (door, kind, words) in CELLS {
+    for (interface, kind, words) in CELLS {
         let cells = Place::ALL
-            .map(|place| model::refusal(place, door, kind).map_or("yes".to_owned(), |why| format!("no: {why}")));
-        let door = match door {
-            Door::Client => "command line",
-            Door::Mount => "mount",
-            Door::S3 => "S3",
+            .map(|place| model::refusal(place, interface, kind).map_or("yes".to_owned(), |why| format!("no: {why}")));
+        let interface = match interface {
+            Interface::Client => "command line",
+            Interface::Mount => "mount",
+            Interface::S3 => "S3",
         };
-        table += &format!("| {door} | {words} | {} |\n", cells.join(" | "));
+        table += &format!("| {interface} | {words} | {} |\n", cells.join(" | "));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/FILES.md");
     let page = fs::read_to_string(path).unwrap();

@@ -122,7 +122,7 @@ fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
 }
 
 #[test]
-fn a_restore_makes_room_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
+fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
     needs!();
     let script = r#"mkdir -p t/q; $DFS quota $PREFIX/t/q --bytes 100KiB; for name in {10..29}; do head -c 4500 /dev/urandom > t/q/a$name; done; cp -r t/q $LOCAL/q
         long=t/$(for n in {1..509}; do printf d/; done)f; $DFS put - $PREFIX/$long <<<deep; echo a > t/a; echo z > t/z; $DFS snapshot create $PREFIX/t s

@@ -32,7 +32,7 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
 }
 
 #[test]
-fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_room() {
+fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     let (unaware, cluster) = (mount.again(&[]), &mount.cluster);

@@ -291,14 +291,17 @@ fn cases(it: &Fixture, user: &str, session: SessionId, past: Revision) -> Vec<Ca
         case(By::Name, ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit: 9 }),
         case(
             By::Name,
-            ListKeepers {
-                kind: KeeperKind::Trash,
-                names: KeeperNames { prefix: prefix.clone(), is_whole: false },
+            ListReferences {
+                kind: ReferenceKind::Trash,
+                names: ReferenceNames { prefix: prefix.clone(), is_whole: false },
                 after: None,
             },
         ),
-        case(By::Id, ListKeptBlobs { keeper: KeeperId::Version(file.inode, file.commit), after: None }),
-        case(By::Id, it.once(SetKeeperCopies { keeper: KeeperId::Version(file.inode, file.commit), copies: Some(1) })),
+        case(By::Id, ListKeptBlobs { reference: ReferenceId::Version(file.inode, file.commit), after: None }),
+        case(
+            By::Id,
+            it.once(SetReferenceCopies { reference: ReferenceId::Version(file.inode, file.commit), copies: Some(1) }),
+        ),
         case(By::Name, it.once(Purge { prefix, whole_name: false })),
         case(By::Id, StatFile { target: FileTarget::Revision(file.revision()) }),
         case(By::Id, StatFile { target: FileTarget::Inode(it.deleted) }),

@@ -1,4 +1,4 @@
-//! Tests promises A158 and A159 (`docs/PROMISES.md`). The gateway does what a request says, or refuses it.
+//! Tests promises A158 and A159 (`docs/GUARANTEES.md`). The gateway does what a request says, or refuses it.
 //! The unit tests of `gateway/src/api.rs` walk all operations.
 
 use dfs_tests::s3::S3;

@@ -1,4 +1,4 @@
-//! Tests promise A150 (`docs/PROMISES.md`) with real S3 clients. A test says so if it is skipped because its client is missing.
+//! Tests promise A150 (`docs/GUARANTEES.md`) with real S3 clients. A test says so if it is skipped because its client is missing.
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
 use dfs_tests::s3::is_skipped;

@@ -47,7 +47,7 @@ fn fields(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
 }
 
-/// Tests promises A63 and A151 (`docs/PROMISES.md`).
+/// Tests promises A63 and A151 (`docs/GUARANTEES.md`).
 #[test]
 fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let cluster = Cluster::empty();
@@ -90,7 +90,7 @@ fn a_cluster_without_a_gateway_says_how_to_get_one() {
     run(&cluster, "bench s3").fails(3, "has no S3 gateway");
 }
 
-/// Tests promise A153 (`docs/PROMISES.md`).
+/// Tests promise A153 (`docs/GUARANTEES.md`).
 #[test]
 fn access_keys_are_created_imported_and_revoked() {
     let cluster = Cluster::with_gateways(1, 1, 1);
@@ -152,7 +152,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, "s3 bucket remove first").fails(3, "no such bucket");
 }
 
-/// Tests promise 168 (`docs/PROMISES.md`).
+/// Tests promise 168 (`docs/GUARANTEES.md`).
 #[test]
 fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     let cluster = Cluster::with_gateways(1, 1, 1);
@@ -178,7 +178,7 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     assert_eq!(status_with(&cluster, "payroll/a", id, secret), 403);
 }
 
-/// Tests promise A155 (`docs/PROMISES.md`).
+/// Tests promise A155 (`docs/GUARANTEES.md`).
 #[test]
 fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     let cluster = Cluster::with_gateways(1, 1, 1);

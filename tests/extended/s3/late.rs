@@ -1,4 +1,4 @@
-//! Tests promise A157 (`docs/PROMISES.md`): a request whose client has given up does not undo later writes.
+//! Tests promise A157 (`docs/GUARANTEES.md`): a request whose client has given up does not undo later writes.
 
 use dfs_tests::cluster::wait_until;
 use dfs_tests::s3::S3;

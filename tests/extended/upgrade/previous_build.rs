@@ -1,4 +1,4 @@
-//! Tests promise A101 (`docs/PROMISES.md`) with a real earlier build. `scripts/upgrade` runs this.
+//! Tests promise A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs this.
 
 use dfs_core::format::FormatLevel;
 use dfs_tests::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
@@ -15,14 +15,14 @@ use std::time::Duration;
 const SERVERS: [u8; 3] = [1, 2, 3];
 /// Only the second bucket keeps versions.
 const BUCKETS: [&str; 2] = ["plain", "versioned"];
-/// The size of the file that each door of the previous build writes into the bucket `large`.
+/// The size of the file that each interface of the previous build writes into the bucket `large`.
 const LARGE_BYTES: usize = 16 << 20;
 /// A hard link that the previous build makes.
 const LINK: &str = "plain/link";
 
 /// One way to the files, of one build.
 #[derive(Debug)]
-enum Door {
+enum Interface {
     CommandLine(String),
     Mount(PathBuf),
     /// The address of a gateway.
@@ -33,13 +33,13 @@ fn previous_build() -> String {
     std::env::var("PREVIOUS_BUILD").expect("the path of another build")
 }
 
-/// A cluster that the previous build has created with `init` and `join`, with each door of both builds.
+/// A cluster that the previous build has created with `init` and `join`, with each interface of both builds.
 struct MixedCluster {
     previous: String,
     /// Whether the previous build is 0.1.0, which has no snapshots, mirrors or erasure coding.
     is_from_level_1: bool,
     /// Those of the previous build come first.
-    doors: Vec<Door>,
+    interfaces: Vec<Interface>,
     /// The access key of the user `dev`.
     key: Value,
     site: Site,
@@ -50,7 +50,7 @@ impl MixedCluster {
         let mut mixed = MixedCluster {
             previous: previous_build(),
             is_from_level_1: false,
-            doors: Vec::new(),
+            interfaces: Vec::new(),
             key: Value::Null,
             site: Site::new(),
         };
@@ -69,7 +69,7 @@ impl MixedCluster {
         mixed.run(&previous, "users add dev --no-file");
         mixed.run(&previous, "users set dev --buckets 5");
         let key = serde_json::from_str(&mixed.run(&previous, "s3 key create --user dev --json")).unwrap();
-        let mut doors = Vec::new();
+        let mut interfaces = Vec::new();
         for (program, machine) in [(previous.as_str(), 4), (this_build(), 5)] {
             let address = format!("{}:7900", site.address(machine));
             add(program, machine, format!("{} --s3-listen {address}", join("gateway")));
@@ -78,36 +78,37 @@ impl MixedCluster {
                 let path = site.path(&format!("mount-{machine}"));
                 fs::create_dir(&path).unwrap();
                 mixed.run(program, &format!("mount {} -d", path.display()));
-                doors.push(Door::Mount(path));
+                interfaces.push(Interface::Mount(path));
             }
-            doors.extend([Door::CommandLine(program.to_owned()), Door::Gateway(address)]);
+            interfaces.extend([Interface::CommandLine(program.to_owned()), Interface::Gateway(address)]);
         }
         let gateway = format!("{}:7900", site.address(4));
         mixed.is_from_level_1 = site.json("upgrade status")["level"] == FormatLevel::FIRST.0;
-        (mixed.key, mixed.doors) = (key, doors);
+        (mixed.key, mixed.interfaces) = (key, interfaces);
         for bucket in BUCKETS.iter().chain(&["large"]) {
             mixed.s3(&gateway, "PUT", bucket).send().succeeds();
         }
         let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         mixed.s3(&gateway, "PUT", "versioned?versioning").body(enabled).send().succeeds();
         mixed
-            .old_doors()
+            .old_interfaces()
             .iter()
             .zip(mixed.large_files())
-            .for_each(|(door, (name, content))| mixed.write(door, &name, &content));
+            .for_each(|(interface, (name, content))| mixed.write(interface, &name, &content));
         mixed
     }
 
-    fn old_doors(&self) -> &[Door] {
-        &self.doors[..self.doors.len() / 2]
+    fn old_interfaces(&self) -> &[Interface] {
+        &self.interfaces[..self.interfaces.len() / 2]
     }
 
-    fn new_doors(&self) -> &[Door] {
-        &self.doors[self.doors.len() / 2..]
+    fn new_interfaces(&self) -> &[Interface] {
+        &self.interfaces[self.interfaces.len() / 2..]
     }
 
     fn large_files(&self) -> impl Iterator<Item = (String, Vec<u8>)> {
-        (0..self.old_doors().len()).map(|door| (format!("large/{door}"), bytes(LARGE_BYTES, door as u64)))
+        (0..self.old_interfaces().len())
+            .map(|interface| (format!("large/{interface}"), bytes(LARGE_BYTES, interface as u64)))
     }
 
     fn attempt(&self, program: &str, machine: u8, line: &str) -> CommandResult {
@@ -140,45 +141,47 @@ impl MixedCluster {
         Request::new(gateway, key_in(&self.key).as_ref(), method, &format!("/{target}"))
     }
 
-    fn write(&self, door: &Door, name: &str, content: &[u8]) {
-        match door {
-            Door::CommandLine(program) => {
+    fn write(&self, interface: &Interface, name: &str, content: &[u8]) {
+        match interface {
+            Interface::CommandLine(program) => {
                 fs::write(self.site.path("source"), content).unwrap();
                 self.run(program, &format!("upload -f source -n {name} --chunk-size 64KiB --overwrite"));
             }
-            Door::Mount(root) => {
+            Interface::Mount(root) => {
                 let mut file = fs::File::create(root.join(name)).unwrap();
                 std::io::Write::write_all(&mut file, content).and_then(|()| file.sync_all()).unwrap();
             }
-            Door::Gateway(address) => drop(self.s3(address, "PUT", name).body(content).send().succeeds()),
+            Interface::Gateway(address) => drop(self.s3(address, "PUT", name).body(content).send().succeeds()),
         }
     }
 
-    fn read(&self, door: &Door, name: &str) -> Vec<u8> {
-        match door {
-            Door::CommandLine(program) => {
+    fn read(&self, interface: &Interface, name: &str) -> Vec<u8> {
+        match interface {
+            Interface::CommandLine(program) => {
                 let _ = fs::remove_file(self.site.path("copy"));
                 self.run(program, &format!("download -n {name} --out copy"));
                 fs::read(self.site.path("copy")).unwrap()
             }
-            Door::Mount(root) => fs::read(root.join(name)).unwrap(),
-            Door::Gateway(address) => self.s3(address, "GET", name).send().succeeds().body,
+            Interface::Mount(root) => fs::read(root.join(name)).unwrap(),
+            Interface::Gateway(address) => self.s3(address, "GET", name).send().succeeds().body,
         }
     }
 
-    /// Returns the name and the content of the file that each door writes in a round.
+    /// Returns the name and the content of the file that each interface writes in a round.
     fn files(&self, round: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
         let bucket = BUCKETS[round % 2];
-        (0..self.doors.len())
-            .map(move |door| (format!("{bucket}/{round}-{door}"), bytes(100_000, (10 * round + door) as u64)))
+        (0..self.interfaces.len()).map(move |interface| {
+            (format!("{bucket}/{round}-{interface}"), bytes(100_000, (10 * round + interface) as u64))
+        })
     }
 
-    /// Writes and replaces a file through each door, and reads it through another. Also makes the changes of an administrator.
+    /// Writes and replaces a file through each interface, and reads it through another. Also makes the changes of an administrator.
     fn work(&self, round: usize) {
         for (place, (name, content)) in self.files(round).enumerate() {
-            self.write(&self.doors[place], &name, b"replaced");
-            self.write(&self.doors[place], &name, &content);
-            let reader = &self.doors[(place + 1 + round / 2 % (self.doors.len() - 1)) % self.doors.len()];
+            self.write(&self.interfaces[place], &name, b"replaced");
+            self.write(&self.interfaces[place], &name, &content);
+            let reader =
+                &self.interfaces[(place + 1 + round / 2 % (self.interfaces.len() - 1)) % self.interfaces.len()];
             assert!(self.read(reader, &name) == content, "{reader:?} reads other bytes of {name}");
         }
         let program = [&self.previous, this_build()][round / 2 % 2];
@@ -200,11 +203,11 @@ impl MixedCluster {
         }
     }
 
-    /// Gives the buckets snapshots while the doors of the previous build change them, and restores them.
+    /// Gives the buckets snapshots while the interfaces of the previous build change them, and restores them.
     fn use_snapshots(&self, round: usize) {
         let names = Vec::from_iter((0..2).flat_map(|round| self.files(round)));
-        // The first door is the mount of the previous build, if this machine can mount.
-        let (old, new) = (&self.old_doors()[0], &self.new_doors()[0]);
+        // The first interface is the mount of the previous build, if this machine can mount.
+        let (old, new) = (&self.old_interfaces()[0], &self.new_interfaces()[0]);
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -218,25 +221,25 @@ impl MixedCluster {
         });
         self.work(round);
         for (place, (name, content)) in names.iter().enumerate() {
-            self.write(&self.old_doors()[place % self.old_doors().len()], name, b"overwritten");
+            self.write(&self.old_interfaces()[place % self.old_interfaces().len()], name, b"overwritten");
             assert!(self.read(new, &name.replace('/', "/.snapshots/upgraded/")) == *content, "{name}");
         }
         BUCKETS
             .iter()
             .for_each(|bucket| drop(self.run(this_build(), &format!("snapshot restore {bucket} upgraded --yes"))));
-        if let Door::Mount(root) = old {
+        if let Interface::Mount(root) = old {
             let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
             assert_eq!(root.join("plain/.snapshots").exists(), !self.is_from_level_1, "only 0.1.0 sees no snapshots");
         }
     }
 
-    /// Mirrors the bucket `plain` to a new cluster, and a directory of that one back. All doors read the copy.
+    /// Mirrors the bucket `plain` to a new cluster, and a directory of that one back. All interfaces read the copy.
     fn use_mirrors(&self) {
         let other = Site::founded("a1");
         other.follow(1, &self.site, "plain");
-        for (place, door) in self.old_doors().iter().enumerate() {
-            self.write(door, "plain/mirrored", format!("door {place}").as_bytes());
+        for (place, interface) in self.old_interfaces().iter().enumerate() {
+            self.write(interface, "plain/mirrored", format!("door {place}").as_bytes());
             other.until_mirrored("plain", "mirrored", &format!("door {place}"));
         }
         other.run(1, "mirror verify plain --all").succeeds();
@@ -245,7 +248,9 @@ impl MixedCluster {
         self.site.follow(1, &other, "incoming");
         self.site.until_mirrored("incoming", "file", "from afar");
         self.site.admin("s3 bucket adopt incoming --owner dev").succeeds();
-        self.doors.iter().for_each(|door| assert_eq!(self.read(door, "incoming/file"), b"from afar", "{door:?}"));
+        self.interfaces
+            .iter()
+            .for_each(|interface| assert_eq!(self.read(interface, "incoming/file"), b"from afar", "{interface:?}"));
         assert_ne!(self.attempt(&self.previous, 0, "delete incoming/file").code, 0);
         // The other site is about to end.
         for directory in ["plain", "incoming"] {
@@ -253,7 +258,7 @@ impl MixedCluster {
         }
     }
 
-    /// Codes the large files of the previous build, whose doors still read them.
+    /// Codes the large files of the previous build, whose interfaces still read them.
     fn use_erasure_coding(&self) {
         let site = &self.site;
         let used = || {
@@ -267,20 +272,20 @@ impl MixedCluster {
             });
             site.admin("erasure on --yes").fails(6, "clients of 0.1.0");
         }
-        let (before, size) = (used(), (self.old_doors().len() * LARGE_BYTES) as u64);
+        let (before, size) = (used(), (self.old_interfaces().len() * LARGE_BYTES) as u64);
         site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
         site.admin("erasure on --yes --force").succeeds();
         wait_within(Duration::from_secs(600), "the files take half the space", || {
             used() + size * 14 / 10 < before && site.json("erasure status")["coded_bytes"] == size
         });
-        self.read_large_files(self.old_doors());
+        self.read_large_files(self.old_interfaces());
     }
 
-    fn read_large_files(&self, doors: &[Door]) {
+    fn read_large_files(&self, interfaces: &[Interface]) {
         for (name, content) in self.large_files() {
-            doors
-                .iter()
-                .for_each(|door| assert!(self.read(door, &name) == content, "{door:?} reads other bytes of {name}"));
+            interfaces.iter().for_each(|interface| {
+                assert!(self.read(interface, &name) == content, "{interface:?} reads other bytes of {name}")
+            });
         }
     }
 
@@ -300,8 +305,8 @@ impl MixedCluster {
 
 impl Drop for MixedCluster {
     fn drop(&mut self) {
-        for door in &self.doors {
-            if let Door::Mount(root) = door {
+        for interface in &self.interfaces {
+            if let Interface::Mount(root) = interface {
                 let mut command = build(this_build());
                 command.arg("umount").arg(root);
                 CommandResult::run(command);
@@ -323,7 +328,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
             mixed.work(2 * step);
         });
         mixed.work(2 * step + 1);
-        if let (0, Door::Mount(root)) = (step, &mixed.doors[0]) {
+        if let (0, Interface::Mount(root)) = (step, &mixed.interfaces[0]) {
             fs::hard_link(root.join("plain/0-0"), root.join(LINK)).unwrap();
         }
         if *machine == 2 {
@@ -339,7 +344,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
     mixed.run(this_build(), "replication versioned --copies 2");
 
-    // The doors of the previous build keep working.
+    // The interfaces of the previous build keep working.
     let rounds = 2 * steps.len() + 4;
     (2 * steps.len()..rounds).for_each(|round| mixed.work(round));
     mixed.use_snapshots(rounds);
@@ -348,7 +353,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
     assert!(mixed.run(this_build(), "csi setup k8s").contains("dfs-csi-mounter"));
     mixed.work(rounds + 1);
     mixed.assert_states_agree();
-    let reader = Door::CommandLine(this_build().to_owned());
+    let reader = Interface::CommandLine(this_build().to_owned());
     assert!(
         (0..rounds).flat_map(|round| mixed.files(round)).all(|(name, content)| mixed.read(&reader, &name) == content)
     );
@@ -357,7 +362,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         wait_until("the cluster is healthy", || mixed.attempt(program, 0, "status --check").code == 0);
     }
     assert_eq!(mixed.site.stop(1), Some(0));
-    mixed.read_large_files(mixed.new_doors());
+    mixed.read_large_files(mixed.new_interfaces());
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn disk_bytes(path: &Path) -> u64 {
 }
 
 impl CodedCluster {
-    /// Writes a file through each door, and waits until all are coded.
+    /// Writes a file through each interface, and waits until all are coded.
     fn start() -> CodedCluster {
         let cluster = Cluster::empty();
         cluster.launcher(&["up", "-d", "--hosts", "3", "-s", "6"]).succeeds();
@@ -93,7 +93,7 @@ impl CodedCluster {
         });
     }
 
-    /// Reads each file through each door, whole and in a range that spans two chunks.
+    /// Reads each file through each interface, whole and in a range that spans two chunks.
     fn read_all(&self) {
         let (mounted, scratch) = (self.mount(), self.cluster().scratch());
         for (name, content) in &self.files {
@@ -129,7 +129,7 @@ impl CodedCluster {
     }
 }
 
-/// Tests promises A220 and A221 (`docs/PROMISES.md`).
+/// Tests promises A220 and A221 (`docs/GUARANTEES.md`).
 #[test]
 fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
     let coded = CodedCluster::start();

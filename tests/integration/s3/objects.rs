@@ -10,7 +10,7 @@ const LONG_AGO: &str = "Sat, 01 Jan 2000 00:00:00 GMT";
 
 /// A151.
 #[test]
-fn an_object_is_a_file_and_an_edit_by_another_door_changes_its_etag() {
+fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let s3 = S3::shared();
     let bucket = s3.bucket("same-files");
     let (name, object) = (&format!("{bucket}/a/log"), &format!("/{bucket}/a/log"));

@@ -85,7 +85,7 @@ fn the_command_line_keeps_versions_too() {
 }
 
 #[test]
-fn object_lock_needs_versioning_and_its_default_applies_to_every_door() {
+fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("default-lock");
     let (object, one_day) = (&format!("/{bucket}/key"), "<Days>1</Days><Mode>GOVERNANCE</Mode>");

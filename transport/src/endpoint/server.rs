@@ -57,10 +57,10 @@ impl ServerLimits {
     /// Returns the ordinary connection of a peer that has announced large packets, if the path suits them. Large packets only save
     /// CPU time, so they are refused once half of the allowed connections are in use.
     fn admit_large_packets(&self, address: SocketAddr, settings: &EndpointSettings) -> Option<PeerConnection> {
-        let has_room = self.connections.available_permits() > settings.connections_max / 2
+        let has_space = self.connections.available_permits() > settings.connections_max / 2
             && self.clients.available_permits() > settings.client_connections_max / 2;
         let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade);
-        ordinary.filter(|ordinary| has_room && suits_large_packets(ordinary.quic()))
+        ordinary.filter(|ordinary| has_space && suits_large_packets(ordinary.quic()))
     }
 }
 

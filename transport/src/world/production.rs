@@ -3,8 +3,8 @@
 
 mod job_batches;
 
-use super::lane::{Delivery, Job, LaneQueue};
 use super::scope::{Offload, Scope};
+use super::worker::{Delivery, Job, WorkerQueue};
 use super::{Entropy, EntropySource, Network, TaskThread, WallClock, World};
 use dfs_core::task::TaskName;
 use dfs_core::time::{WallTime, whole_milliseconds};
@@ -105,7 +105,7 @@ struct Threads(Arc<JobBatches>);
 
 impl Offload for Threads {
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
-    fn lane(&self, scope: &Scope, name: &str) -> Arc<dyn LaneQueue> {
+    fn worker(&self, scope: &Scope, name: &str) -> Arc<dyn WorkerQueue> {
         let (sender, receiver) = mpsc::channel();
         let scope = scope.clone();
         std::thread::Builder::new()
@@ -149,7 +149,7 @@ impl Offload for Threads {
 
 struct ThreadQueue(mpsc::Sender<Job>);
 
-impl LaneQueue for ThreadQueue {
+impl WorkerQueue for ThreadQueue {
     fn post(&self, job: Job) {
         // Sending fails if the thread has ended. The job is then dropped, and its caller gets `Killed`.
         let _ = self.0.send(job);
@@ -251,20 +251,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lane_works_in_order() {
+    async fn a_worker_works_in_order() {
         let world = World::production("test");
-        let lane = world.scope.lane(TaskName::ChunkWrites);
+        let worker = world.scope.worker(TaskName::ChunkWrites);
         let (sender, receiver) = mpsc::channel();
         for number in 0..10 {
             let sender = sender.clone();
-            lane.post(move || sender.send(number), |_| {});
+            worker.post(move || sender.send(number), |_| {});
         }
-        assert_eq!(lane.run(|| 7).await.unwrap(), 7);
+        assert_eq!(worker.run(|| 7).await.unwrap(), 7);
         assert_eq!(receiver.try_iter().collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
-        assert_eq!(lane.waiting(), 0);
+        assert_eq!(worker.waiting(), 0);
         let (release, held) = mpsc::channel::<()>();
         let (began, begun) = mpsc::channel();
-        lane.post(
+        worker.post(
             move || {
                 began.send(()).unwrap();
                 let _ = held.recv();
@@ -272,11 +272,11 @@ mod tests {
             |()| {},
         );
         begun.recv().unwrap();
-        (0..3).for_each(|_| lane.post(|| {}, |()| {}));
-        assert_eq!(lane.waiting(), 3, "the running job does not wait");
+        (0..3).for_each(|_| worker.post(|| {}, |()| {}));
+        assert_eq!(worker.waiting(), 3, "the running job does not wait");
         drop(release);
-        lane.run(|| {}).await.unwrap();
-        assert_eq!(lane.waiting(), 0);
+        worker.run(|| {}).await.unwrap();
+        assert_eq!(worker.waiting(), 0);
     }
 
     #[tokio::test]

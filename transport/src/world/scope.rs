@@ -8,10 +8,10 @@
 
 use super::failure::{TaskFailure, TaskStatistics};
 use super::injection::PanicInjector;
-use super::lane::{Delivery, Job, Lane, LaneQueue};
 use super::running_time::Standstills;
 use super::thread::TaskThread;
 use super::turns::Turns;
+use super::worker::{Delivery, Job, Worker, WorkerQueue};
 use crate::lock::Mutex;
 use dfs_core::task::TaskName;
 use futures_util::future::BoxFuture;
@@ -43,7 +43,7 @@ impl From<Killed> for io::Error {
 /// Runs blocking work apart from the async tasks: on threads in production, with simulated delays in simulation.
 pub trait Offload: Send + Sync + 'static {
     /// Creates a worker that runs blocking jobs one after another, until `scope` is killed.
-    fn lane(&self, scope: &Scope, name: &str) -> Arc<dyn LaneQueue>;
+    fn worker(&self, scope: &Scope, name: &str) -> Arc<dyn WorkerQueue>;
     /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was killed.
     fn blocking(&self, scope: &Scope, job: Job);
     /// Implements [`Scope::thread`].
@@ -236,8 +236,8 @@ impl Scope {
 
     /// Creates a worker that runs blocking jobs one after another. If a job panics, the scope's owner fails.
     #[must_use]
-    pub fn lane(&self, task: TaskName) -> Lane {
-        Lane::new(self, task, self.inner.offload.lane(self, task.as_str()))
+    pub fn worker(&self, task: TaskName) -> Worker {
+        Worker::new(self, task, self.inner.offload.worker(self, task.as_str()))
     }
 
     /// Starts a thread for async tasks. They have the same owner as the tasks of this scope.

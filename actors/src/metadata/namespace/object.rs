@@ -7,7 +7,7 @@ use dfs_core::wire::metadata::{BucketInfo, CreateBucket, Once, OpenObject, Opene
 
 impl NamespaceServer {
     /// Writes a request that makes the metadata larger.
-    pub(super) async fn write_if_room<R>(
+    pub(super) async fn write_if_space<R>(
         &self,
         request: Once<R>,
         client: &Caller,

@@ -59,7 +59,7 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<ExplainedChunks, Refusal> {
         let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
-        let worst = self.repair.seat.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
+        let worst = self.repair.slot.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
         let worst = worst.map(|told| dfs_core::repair::ChunkExplanation {
             waits: told.waits.map(|why| why.limited_to(level)),
             ..told

@@ -121,7 +121,7 @@ impl NamespaceServer {
     }
 
     pub(super) async fn degraded_files(&self, client: &Caller, deadline: Instant) -> Result<DegradedFiles, Refusal> {
-        let blobs = self.repair.seat.ask(RepairMessage::Degraded, deadline).await?;
+        let blobs = self.repair.slot.ask(RepairMessage::Degraded, deadline).await?;
         self.read(client, move |access| access.degraded_files(&blobs)).await
     }
 

@@ -75,7 +75,7 @@ impl NamespaceServer {
         self.raft.check_space().await?;
         // Prepare no further blobs until the upgrade is finalised: an older leader would not check at the commit what a blob was prepared for.
         let room = match self.raft.state().level >= FormatLevel::SECOND {
-            true => self.ids.prepared.lock().room_ahead(&preparer(client)),
+            true => self.ids.prepared.lock().space_ahead(&preparer(client)),
             false => 0,
         };
         let mut blobs = Vec::new();

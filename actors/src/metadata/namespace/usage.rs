@@ -74,13 +74,13 @@ impl NamespaceServer {
 
 /// Returns the loads of the nodes that refuse chunks, if the other nodes are too few for a write.
 fn blocking_disks(records: &[NodeRecord], status: &[NodeStatus], quorum: WriteQuorum) -> Vec<StorageLoad> {
-    let (mut refusing, mut with_room) = (Vec::new(), Vec::new());
+    let (mut refusing, mut with_space) = (Vec::new(), Vec::new());
     let nodes = records.iter().zip(status);
     for (record, status) in nodes.filter(|(record, status)| record.mode.stays() && status.health != Health::Dead) {
         match status.load.filter(|load| load.refuses_chunks) {
             Some(load) => refusing.push(load),
-            None => with_room.push(record.location.domains()),
+            None => with_space.push(record.location.domains()),
         }
     }
-    if quorum.is_met(&with_room) { Vec::new() } else { refusing }
+    if quorum.is_met(&with_space) { Vec::new() } else { refusing }
 }

@@ -28,24 +28,24 @@ struct BackupChoice {
 #[derive(Clone, Copy, Debug)]
 struct BackupCandidate {
     last_heartbeat: Instant,
-    has_room: bool,
+    has_space: bool,
     domains: Domains,
 }
 
 impl BackupNodes {
-    /// Records a heartbeat of a storage node, and returns true if this node should keep backups. `has_room` is true if
+    /// Records a heartbeat of a storage node, and returns true if this node should keep backups. `has_space` is true if
     /// the node accepts chunks. Nodes with room are preferred, then those in other failure domains, then those with the
     /// lowest ids, so that the choice seldom changes.
-    pub fn choose(&self, node: NodeId, domains: Domains, has_room: bool) -> bool {
+    pub fn choose(&self, node: NodeId, domains: Domains, has_space: bool) -> bool {
         let now = Instant::now();
         let mut choice = self.0.lock();
-        let known = choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_room, domains });
-        let has_changed = known.is_none_or(|known| (known.has_room, known.domains) != (has_room, domains));
+        let known = choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_space, domains });
+        let has_changed = known.is_none_or(|known| (known.has_space, known.domains) != (has_space, domains));
         if has_changed || choice.chosen_at.is_none_or(|at| now.duration_since(at) >= CHOICE_KEPT) {
             choice.nodes.retain(|_, node| now.duration_since(node.last_heartbeat) < SILENCE_MAX);
             let (mut chosen, mut taken) = (Vec::new(), Vec::new());
-            for has_room in [true, false] {
-                let nodes = choice.nodes.iter().filter(|(_, node)| node.has_room == has_room);
+            for has_space in [true, false] {
+                let nodes = choice.nodes.iter().filter(|(_, node)| node.has_space == has_space);
                 let nodes = nodes.map(|(id, node)| (*id, node.domains)).collect();
                 chosen.extend(location::spread(nodes, BACKUP_NODES - chosen.len(), &mut taken));
             }
@@ -81,13 +81,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_take_over_from_nodes_that_are_silent_or_full() {
         let nodes = BackupNodes::default();
-        let chosen = |has_room: fn(u64) -> bool, silent: u64| -> Vec<u64> {
+        let chosen = |has_space: fn(u64) -> bool, silent: u64| -> Vec<u64> {
             let beating = || (1..=5).filter(|node| *node != silent);
             // The second round knows all nodes of the first.
             for node in beating() {
-                nodes.choose(NodeId(node), Domains::default(), has_room(node));
+                nodes.choose(NodeId(node), Domains::default(), has_space(node));
             }
-            beating().filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_room(*node))).collect()
+            beating().filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_space(*node))).collect()
         };
         assert_eq!(chosen(|_| true, 0), [1, 2, 3]);
         assert_eq!(chosen(|node| node != 2, 0), [1, 3, 4]);

@@ -317,7 +317,7 @@ impl WatcherArguments {
                 OrderTask::Copy { .. } | OrderTask::Verify { .. } => continue,
             };
             for stripe in stripes {
-                let holders = stripe.members.iter().flat_map(|member| &member.holders).map(|holder| holder.node);
+                let holders = stripe.shards.iter().flat_map(|shard| &shard.holders).map(|holder| holder.node);
                 let (holders, tokens) = issuer.readable(blob, BTreeSet::from_iter(holders), &reader);
                 stripe.tokens = holders.into_iter().map(|holder| holder.node).zip(tokens).collect();
             }
@@ -343,7 +343,7 @@ impl WatcherArguments {
                 Report::Receipt { receipt, proof } => receipts.push((receipt, proof)),
                 // If this message is lost, the order is given again.
                 Report::Encoded { group, checksums } => {
-                    let _ = self.repair.seat.cast(RepairMessage::Encoded(reporter, group, checksums));
+                    let _ = self.repair.slot.cast(RepairMessage::Encoded(reporter, group, checksums));
                 }
                 Report::Damaged { chunk, epoch } => {
                     receipts.push((Receipt::of_damage(chunk, epoch), CopyProof::default()));

@@ -83,20 +83,20 @@ impl Forward {
     ) -> Forward {
         let (sender, pieces) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
-        let (sending_node, room_of_task) = (node.clone(), room.clone());
+        let (sending_node, space_of_task) = (node.clone(), room.clone());
         let task = node.scope.spawn_request(async move {
             let sent = if chunk.is_eager {
                 send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {
                 let accepted = || drop(events.send((place, ForwardEvent::Accepted)));
-                send(&sending_node, replica, &chunk, accepted, pieces, &room_of_task).await
+                send(&sending_node, replica, &chunk, accepted, pieces, &space_of_task).await
             };
             let event = match sent {
                 Ok(written) => ForwardEvent::Durable(written),
                 Err(error) => ForwardEvent::Failed(error),
             };
             let _ = events.send((place, event));
-            room_of_task.close();
+            space_of_task.close();
         });
         Forward { node: replica.node, accepted: false, pieces: sender, room, task: task.owned() }
     }

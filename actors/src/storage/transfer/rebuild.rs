@@ -1,4 +1,4 @@
-//! Computes members of a stripe from others: the checksums of new parity, or a chunk that another node is to store.
+//! Computes shards of a stripe from others: the checksums of new parity, or a chunk that another node is to store.
 //!
 //! Each input is checked against its checksum in the metadata, and so is each result before it is sent. A stripe is in memory as a whole:
 //! at most six chunks for each of the [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) orders that run.
@@ -8,13 +8,13 @@ use super::{LIMITS, STALL, TransferError, on_disk};
 use crate::storage::storage_node::{StorageNode, destination};
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::erasure::{self, DATA_MEMBERS, MEMBERS};
+use dfs_core::erasure::{self, DATA_SHARDS, SHARDS};
 use dfs_core::id::{BlobId, ChunkId};
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
-use dfs_core::wire::membership::{MemberSource, StripeSources};
+use dfs_core::wire::membership::{ShardSource, StripeSources};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// A whole chunk in memory.
@@ -26,40 +26,40 @@ pub struct ComputedChunk {
     pub sums: ChunkSums,
 }
 
-type Members = [Option<ComputedChunk>; MEMBERS];
+type Shards = [Option<ComputedChunk>; SHARDS];
 
 /// Returns the checksums of the parity chunks of these stripes.
 pub async fn encode(node: &StorageNode, blob: BlobId, stripes: &[StripeSources]) -> Result<Vec<Digest>, CopyError> {
     let mut checksums = Vec::new();
     for sources in stripes {
-        let data = read_members(node, blob, sources).await?;
-        for parity in DATA_MEMBERS..MEMBERS {
+        let data = read_shards(node, blob, sources).await?;
+        for parity in DATA_SHARDS..SHARDS {
             checksums.push(compute(node, sources, data.clone(), parity).await?.sums.checksum());
         }
     }
     Ok(checksums)
 }
 
-/// Computes the member `chunk` of a stripe.
+/// Computes the shard `chunk` of a stripe.
 ///
 /// # Errors
-/// Too few members can be read, or the result has another checksum than `expected`.
+/// Too few shards can be read, or the result has another checksum than `expected`.
 pub async fn rebuild(
     node: &StorageNode,
     chunk: ChunkId,
     expected: Digest,
     sources: &StripeSources,
 ) -> Result<ComputedChunk, CopyError> {
-    let wanted = sources.stripe.members().find(|member| sources.stripe.chunk(*member) == chunk.index);
-    let members = read_members(node, chunk.blob, sources).await?;
-    let computed = compute(node, sources, members, wanted.ok_or(CopyError::Source(Refusal::Malformed))?).await?;
+    let wanted = sources.stripe.shards().find(|shard| sources.stripe.chunk(*shard) == chunk.index);
+    let shards = read_shards(node, chunk.blob, sources).await?;
+    let computed = compute(node, sources, shards, wanted.ok_or(CopyError::Source(Refusal::Malformed))?).await?;
     if computed.sums.checksum() == expected { Ok(computed) } else { Err(CopyError::Disagrees) }
 }
 
 async fn compute(
     node: &StorageNode,
     sources: &StripeSources,
-    known: Members,
+    known: Shards,
     wanted: usize,
 ) -> Result<ComputedChunk, CopyError> {
     let stripe = sources.stripe;
@@ -74,33 +74,32 @@ async fn compute(
     node.scope.blocking(work).await.ok().flatten().ok_or(CopyError::Source(Refusal::ChunkUnreadable))
 }
 
-/// Reads as many members as are needed in parallel, and prefers those on this node's disk. If a read fails, it reads another member.
-async fn read_members(node: &StorageNode, blob: BlobId, sources: &StripeSources) -> Result<Members, CopyError> {
-    let mut waiting = Vec::from_iter(sources.members.iter().filter(|it| usize::from(it.member) < MEMBERS));
-    waiting.sort_by_key(|member| member.holders.iter().all(|holder| holder.node != node.id));
-    let mut reads = waiting
-        .into_iter()
-        .map(|member| async move { (member.member, read_member(node, blob, sources, member).await) });
-    let mut running = FuturesUnordered::from_iter(reads.by_ref().take(sources.stripe.members_needed()));
-    let mut members = Members::default();
-    while let Some((member, read)) = running.next().await {
+/// Reads as many shards as are needed in parallel, and prefers those on this node's disk. If a read fails, it reads another shard.
+async fn read_shards(node: &StorageNode, blob: BlobId, sources: &StripeSources) -> Result<Shards, CopyError> {
+    let mut waiting = Vec::from_iter(sources.shards.iter().filter(|it| usize::from(it.shard) < SHARDS));
+    waiting.sort_by_key(|shard| shard.holders.iter().all(|holder| holder.node != node.id));
+    let mut reads =
+        waiting.into_iter().map(|shard| async move { (shard.shard, read_shard(node, blob, sources, shard).await) });
+    let mut running = FuturesUnordered::from_iter(reads.by_ref().take(sources.stripe.shards_needed()));
+    let mut shards = Shards::default();
+    while let Some((shard, read)) = running.next().await {
         if read.is_none() {
             running.push(reads.next().ok_or(CopyError::Source(Refusal::ChunkUnreadable))?);
         }
-        members[usize::from(member)] = read;
+        shards[usize::from(shard)] = read;
     }
-    Ok(members)
+    Ok(shards)
 }
 
-async fn read_member(
+async fn read_shard(
     node: &StorageNode,
     blob: BlobId,
     sources: &StripeSources,
-    source: &MemberSource,
+    source: &ShardSource,
 ) -> Option<ComputedChunk> {
-    let MemberSource { member, epoch, checksum, ref holders } = *source;
+    let ShardSource { shard, epoch, checksum, ref holders } = *source;
     let (chunk, length) =
-        (ChunkId { blob, index: sources.stripe.chunk(member.into()) }, sources.stripe.length(member.into()));
+        (ChunkId { blob, index: sources.stripe.chunk(shard.into()) }, sources.stripe.length(shard.into()));
     let (own, others): (Vec<_>, Vec<_>) = holders.iter().copied().partition(|holder| holder.node == node.id);
     for holder in own.into_iter().chain(others) {
         let request = ReadChunk { chunk, epoch, offset: 0, length, token: *sources.tokens.get(&holder.node)? };

@@ -2,7 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::verb::file::du::keepers;
+use crate::verb::file::du::references;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
@@ -15,7 +15,7 @@ use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{FileTarget, KeeperNames};
+use dfs_core::wire::metadata::{FileTarget, ReferenceNames};
 use std::collections::BTreeMap;
 
 const EXAMPLES: &str = "\
@@ -31,9 +31,9 @@ A user who may not observe the cluster gets the space of its own directories, wi
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
 pub struct DfArgs {
-    /// Also show the bytes of files, older versions, the trash and all other keepers
-    #[arg(long)]
-    keepers: bool,
+    /// Also show the bytes of files, older versions, the trash and all other references
+    #[arg(long = "keepers")]
+    references: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -53,15 +53,16 @@ impl DfArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 let mut report = match client.admin().status().await {
-                    Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.keepers => {
+                    Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.references => {
                         return self.show_own(client).await;
                     }
                     summary => SpaceReport::from(summary?),
                 };
-                if self.keepers {
+                if self.references {
                     let files = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
-                    report.keepers =
-                        Some(dfs_client::report::keeper_usage(client.tree(), KeeperNames::default(), &files).await?);
+                    report.references = Some(
+                        dfs_client::report::reference_usage(client.tree(), ReferenceNames::default(), &files).await?,
+                    );
                 }
                 show(self.json, || &report, || text(&report))
             },
@@ -98,8 +99,9 @@ fn text(report: &SpaceReport) -> String {
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
     let for_files = format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
     let table = table([(for_files.as_str(), &report.usable), ("on disks", &report.disks)]);
-    let keepers = report.keepers.as_ref().map(|sums| format!("\n{}", keepers::table(sums))).unwrap_or_default();
-    format!("{table}\n{}\n{keepers}", report.contents())
+    let references =
+        report.references.as_ref().map(|sums| format!("\n{}", references::table(sums))).unwrap_or_default();
+    format!("{table}\n{}\n{references}", report.contents())
 }
 
 #[cfg(test)]
@@ -119,7 +121,7 @@ mod tests {
             restorable_bytes: 0,
             snapshot_bytes: 4096,
             coded_bytes: 0,
-            keepers: None,
+            references: None,
         };
         assert_eq!(
             text(&report).lines().collect::<Vec<_>>(),

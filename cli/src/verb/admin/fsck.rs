@@ -1,4 +1,4 @@
-//! `fsck`: lists the files and other keepers that lack live copies, from the metadata alone. It also recomputes the sums of usage.
+//! `fsck`: lists the files and other references that lack live copies, from the metadata alone. It also recomputes the sums of usage.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -7,7 +7,7 @@ use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::MetadataCheck;
 use dfs_client::failure::Failure;
-use dfs_client::report::KeepersAtRisk;
+use dfs_client::report::ReferencesAtRisk;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 
 const EXAMPLES: &str = "\
@@ -45,7 +45,7 @@ impl FsckArgs {
     }
 }
 
-fn table(heading: &'static str, files: &KeepersAtRisk) -> String {
+fn table(heading: &'static str, files: &ReferencesAtRisk) -> String {
     let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", heading]);
     for (name, FileAtRisk { totals, .. }) in files {
         table.row([&totals.unavailable, &totals.under_replicated, &totals.misplaced, name]);

@@ -1,4 +1,4 @@
-//! `give-up`: ends the alarm for files, versions and other keepers whose bytes are lost.
+//! `give-up`: ends the alarm for files, versions and other references whose bytes are lost.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -11,14 +11,14 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GiveUpReport;
-use dfs_client::{Client, FileName, LostKeeper};
-use dfs_core::wire::metadata::{Keeper, KeeperFate, KeeperRole, ObjectVersion};
+use dfs_client::{Client, FileName, LostReference};
+use dfs_core::wire::metadata::{BlobReference, ObjectVersion, ReferenceFate, ReferenceRole};
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
 
-/// Maximum number of keepers that one search finds. The command searches again when it has given them up.
+/// Maximum number of references that one search finds. The command searches again when it has given them up.
 const ROUND_MAX: usize = 100_000;
-/// Maximum number of keepers that the question lists.
+/// Maximum number of references that the question lists.
 const ASKED_MAX: usize = 20;
 
 const EXAMPLES: &str = "\
@@ -79,16 +79,16 @@ impl GiveUpArgs {
         )
     }
 
-    /// Searches until nothing new is found, because a search finds only some of the keepers that share a blob.
+    /// Searches until nothing new is found, because a search finds only some of the references that share a blob.
     async fn give_up(&self, world: &World, client: &Client, path: &RemotePath) -> Result<(), Failure> {
         let (mut tried, mut refused, prefix) = (BTreeSet::new(), 0, path.prefix());
         loop {
-            let is_wanted = |keeper: &Keeper| {
-                (path.file() == Some(&keeper.name) || keeper.name.as_bytes().starts_with(&prefix))
-                    && self.version_id.is_none_or(|version| keeper.role == KeeperRole::OlderVersion(version))
-                    && !tried.contains(keeper)
+            let is_wanted = |reference: &BlobReference| {
+                (path.file() == Some(&reference.name) || reference.name.as_bytes().starts_with(&prefix))
+                    && self.version_id.is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version))
+                    && !tried.contains(reference)
             };
-            let lost = client.admin().lost_keepers(ROUND_MAX, is_wanted).await?.ok_or_else(|| {
+            let lost = client.admin().lost_references(ROUND_MAX, is_wanted).await?.ok_or_else(|| {
                 Failure::new(FailureKind::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
             })?;
             if lost.is_empty() {
@@ -102,10 +102,10 @@ impl GiveUpArgs {
             }
             for lost in lost {
                 if let Some(fate) = client.admin().give_up(&lost).await? {
-                    refused += u64::from(fate == KeeperFate::NotLost);
+                    refused += u64::from(fate == ReferenceFate::NotLost);
                     self.show(&lost, Some(fate))?;
                 }
-                tried.insert(lost.keeper);
+                tried.insert(lost.reference);
             }
         }
         if refused > 0 {
@@ -124,34 +124,34 @@ impl GiveUpArgs {
         }
     }
 
-    fn show(&self, lost: &LostKeeper, fate: Option<KeeperFate>) -> Result<(), Failure> {
+    fn show(&self, lost: &LostReference, fate: Option<ReferenceFate>) -> Result<(), Failure> {
         let (result, words) = fate.map(describe).unzip();
         if self.json {
-            let (name, keeper) = (lost.keeper.name.to_string(), lost.keeper.role.into());
-            return print_lines(&[GiveUpReport { name, keeper, unavailable_chunks: lost.chunks, result }]);
+            let (name, reference) = (lost.reference.name.to_string(), lost.reference.role.into());
+            return print_lines(&[GiveUpReport { name, reference, unavailable_chunks: lost.chunks, result }]);
         }
         print(format_args!("{}; {}\n", line(lost), words.unwrap_or("would be given up")))
     }
 }
 
-fn line(lost: &LostKeeper) -> String {
-    format!("{}: {} without a live copy", lost.keeper, count(lost.chunks, "chunk", "chunks"))
+fn line(lost: &LostReference) -> String {
+    format!("{}: {} without a live copy", lost.reference, count(lost.chunks, "chunk", "chunks"))
 }
 
-fn question(lost: &[LostKeeper]) -> String {
+fn question(lost: &[LostReference]) -> String {
     let listed: String = lost.iter().take(ASKED_MAX).map(|lost| line(lost) + "\n").collect();
     let more = if lost.len() > ASKED_MAX { format!("and {} more\n", lost.len() - ASKED_MAX) } else { String::new() };
     format!("{listed}{more}give these up, and delete those that are not locked? [y/N] ")
 }
 
 /// Returns the name of a fate in JSON, and its description for the user.
-fn describe(fate: KeeperFate) -> (&'static str, &'static str) {
+fn describe(fate: ReferenceFate) -> (&'static str, &'static str) {
     match fate {
-        KeeperFate::NotLost => ("not_lost", "not given up"),
-        KeeperFate::Deleted => ("deleted", "given up, and moved to the trash"),
-        KeeperFate::Discarded => ("discarded", "discarded; its client must send it again"),
-        KeeperFate::Locked => ("locked", "given up; it is locked, so it stays with its other chunks"),
-        KeeperFate::InSnapshot => ("in_snapshot", "given up; it stays in its snapshots, with its other chunks"),
-        KeeperFate::Expires => ("expires", "given up; it goes at its usual time"),
+        ReferenceFate::NotLost => ("not_lost", "not given up"),
+        ReferenceFate::Deleted => ("deleted", "given up, and moved to the trash"),
+        ReferenceFate::Discarded => ("discarded", "discarded; its client must send it again"),
+        ReferenceFate::Locked => ("locked", "given up; it is locked, so it stays with its other chunks"),
+        ReferenceFate::InSnapshot => ("in_snapshot", "given up; it stays in its snapshots, with its other chunks"),
+        ReferenceFate::Expires => ("expires", "given up; it goes at its usual time"),
     }
 }

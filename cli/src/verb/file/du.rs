@@ -1,6 +1,6 @@
 //! `du`: shows how much space directories use. The cluster has the sums, so the time does not depend on the number of files.
 
-pub mod keepers;
+pub mod references;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
@@ -16,7 +16,7 @@ use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{KeeperNames, Quota, Usage};
+use dfs_core::wire::metadata::{Quota, ReferenceNames, Usage};
 
 /// Number of lines that are printed at a time.
 const PAGE_LINES: usize = 1000;
@@ -42,9 +42,9 @@ pub struct DuArgs {
     /// Also show the directories down to this many levels below
     #[arg(short, long, alias = "max-depth", value_name = "N", default_value_t = 0)]
     depth: u16,
-    /// Show the bytes of files, older versions, the trash and all other keepers
-    #[arg(long, conflicts_with = "depth")]
-    keepers: bool,
+    /// Show the bytes of files, older versions, the trash and all other references
+    #[arg(long = "keepers", conflicts_with = "depth")]
+    references: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -79,10 +79,10 @@ impl DuArgs {
                 for_each(&paths, async |path| {
                     let (selection, tree) = (path.select(client).await?, client.tree());
                     let usage = tree.usage(path.target()).await?.usage;
-                    if self.keepers {
-                        let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
-                        let sums = dfs_client::report::keeper_usage(tree, names, &usage).await?;
-                        return if self.json { print_lines(&sums) } else { print(keepers::table(&sums)) };
+                    if self.references {
+                        let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
+                        let sums = dfs_client::report::reference_usage(tree, names, &usage).await?;
+                        return if self.json { print_lines(&sums) } else { print(references::table(&sums)) };
                     }
                     walk(tree, selection.text(), usage, self.depth, &mut lines).await
                 })

@@ -11,7 +11,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{AppliedReplication, Client, ClientError, FileName};
 use dfs_core::limit::REPLICATION_MAX;
-use dfs_core::wire::metadata::KeeperKind;
+use dfs_core::wire::metadata::ReferenceKind;
 use std::cell::Cell;
 
 /// Number of files between two lines of progress.
@@ -100,7 +100,7 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
     let applied = client.tree().inherit_replication(directory, copies, done).await;
     let mut applied =
         applied.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
-    applied.changed.entry(KeeperKind::File).or_default();
+    applied.changed.entry(ReferenceKind::File).or_default();
     report(&applied)
 }
 
@@ -118,17 +118,17 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
         let (why, hint) = reason.words();
         let message = format!("not applied to {}: {why}", counted(kind, number));
         let is_lasting = match kind {
-            KeeperKind::File | KeeperKind::OlderVersion => true,
-            KeeperKind::Part
-            | KeeperKind::Held
-            | KeeperKind::Trash
-            | KeeperKind::Displaced
-            | KeeperKind::Upload
-            | KeeperKind::Snapshot => false,
+            ReferenceKind::File | ReferenceKind::OlderVersion => true,
+            ReferenceKind::Part
+            | ReferenceKind::Held
+            | ReferenceKind::Trash
+            | ReferenceKind::Displaced
+            | ReferenceKind::Upload
+            | ReferenceKind::Snapshot => false,
         };
         if is_lasting && failure.is_none() {
             failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
-        } else if kind == KeeperKind::Upload {
+        } else if kind == ReferenceKind::Upload {
             note(format_args!("{message}; {hint}"));
         } else {
             note(message);

@@ -171,7 +171,7 @@ mod tests {
     use crate::view::json::tests::value;
     use dfs_client::CopyProblems;
     use dfs_core::id::NodeId;
-    use dfs_core::wire::metadata::KeeperRole;
+    use dfs_core::wire::metadata::ReferenceRole;
 
     fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
         VerificationReport { nodes: [(NodeId(1), copies)].into(), lost_chunks, ..VerificationReport::default() }
@@ -193,7 +193,8 @@ mod tests {
     fn a_report_names_nodes_and_files() {
         let copies = CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
         let problems = CopyProblems { damaged: 1, ..CopyProblems::default() };
-        let file = AffectedFile { name: FileName::new("a/b").unwrap(), role: KeeperRole::File, inode: None, problems };
+        let file =
+            AffectedFile { name: FileName::new("a/b").unwrap(), role: ReferenceRole::File, inode: None, problems };
         let affected = vec![file; FILES_SHOWN_MAX + 1];
         let report = VerificationReport {
             files: 30,

@@ -366,13 +366,14 @@ pub enum EventDetails {
         /// The name of the new owner.
         owner: String,
     },
-    /// An administrator gave up a file, version or other keeper whose bytes are lost. The kind is `redundancy`.
-    KeeperGivenUp {
+    /// An administrator gave up a file, version or other reference whose bytes are lost. The kind is `redundancy`.
+    #[serde(rename = "keeper_given_up")]
+    ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
         /// Its name, with its version or part; absent if you may not list it.
         name: Option<String>,
-        /// Number of further keepers that were given up right after it.
+        /// Number of further references that were given up right after it.
         others: u64,
     },
     /// Deleted files were purged. The kind is `purge`.
@@ -498,7 +499,7 @@ impl From<&Decision> for EventDetails {
                 files,
                 bytes,
             },
-            Decision::KeeperGivenUp { by, place, role, others } => EventDetails::KeeperGivenUp {
+            Decision::ReferenceAbandoned { by, place, role, others } => EventDetails::ReferenceAbandoned {
                 by,
                 name: place.name.map(|name| format!("{name}{}", role.suffix())),
                 others,

@@ -249,12 +249,12 @@ impl Access<'_> {
         let mut entries = path::entries_from(directory, start);
         while let Some(((_, component), target)) = entries.next(&view)? {
             let name = NameBytes::concat(&[above, &component]);
-            let has_room = match target.inode() {
+            let has_space = match target.inode() {
                 _ if !is_wanted(&name) => false,
                 ABSENT => listing.pass(name),
                 id => listing.add(PastFile::referred(&view, snapshot, id)?, &name, rights),
             };
-            if !has_room {
+            if !has_space {
                 break;
             }
         }
@@ -288,12 +288,12 @@ impl Access<'_> {
             let mut walk = TreeWalk::start(&view, root, inner, after.flatten())?;
             while let Some((name, id)) = walk.next()? {
                 let name = NameBytes::concat(&[&outer, &name]);
-                let has_room = match (id != ABSENT).then(|| PastFile::referred(&view, snapshot, id)).transpose()? {
+                let has_space = match (id != ABSENT).then(|| PastFile::referred(&view, snapshot, id)).transpose()? {
                     None => listing.pass(name),
                     Some(file) if file.record.directory().is_some_and(|state| !state.is_kept) => true,
                     Some(file) => listing.add(file, &name, rights),
                 };
-                if !has_room {
+                if !has_space {
                     return Ok(listing.page);
                 }
             }

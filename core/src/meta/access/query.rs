@@ -9,8 +9,8 @@ use crate::location::Domains;
 use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::{event, query};
-use crate::meta::inode::keeper::KeeperRecord;
 use crate::meta::inode::past_file;
+use crate::meta::inode::reference::ReferenceRecord;
 use crate::meta::inode::{bucket, content, fence, inodes, mark};
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
@@ -186,7 +186,7 @@ impl Access<'_> {
         if inodes::get(self.view, inode)?.is_none()
             && let Some(record) = BLOBS.get(self.view, blob)?
             && let Some(user) = BlobUsers::among(blob, &record, inode..=inode).next(self.view)?
-            && let KeeperRecord::Old(_, old) = KeeperRecord::of_user(self.view, user)?
+            && let ReferenceRecord::Old(_, old) = ReferenceRecord::of_user(self.view, user)?
         {
             return Ok(FileTarget::Revision(Revision { inode, commit: old.version.commit }));
         }

@@ -101,7 +101,7 @@ impl StoreGenerations {
         Ok(self.of(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
     }
 
-    /// Returns the minimum spread of a stripe's members, given the nodes that stay in the cluster.
+    /// Returns the minimum spread of a stripe's shards, given the nodes that stay in the cluster.
     pub fn spread_limit(&mut self, view: &dyn StateReader) -> Result<SpreadLimit, StateError> {
         if let Some(limit) = self.1 {
             return Ok(limit);

@@ -76,9 +76,9 @@ pub fn judge_key(view: &dyn StateReader, presented: &PresentedKey) -> Result<Key
     } else if !needs_admission(view, presented)? {
         return Ok(KeyVerdict::New);
     }
-    let has_room =
+    let has_space =
         || Ok::<_, StateError>(WAITING_KEYS.range(..).keys(view, WAITING_KEYS_MAX)?.len() < WAITING_KEYS_MAX);
-    if WAITING_KEYS.contains(view, *key)? || !has_room()? {
+    if WAITING_KEYS.contains(view, *key)? || !has_space()? {
         return Err(Refusal::KeyNotAdmitted { key: *key }.into());
     }
     Ok(KeyVerdict::Unknown)

@@ -72,7 +72,7 @@ impl ChargedTarget {
 
     /// Fails unless an upload of this many bytes can begin now.
     pub fn admit(&self, view: &dyn StateReader, bytes: u64) -> Result<(), MetadataError> {
-        quota::check_room(view, &self.marked, Amount::file(bytes), self.credit)?;
+        quota::check_space(view, &self.marked, Amount::file(bytes), self.credit)?;
         quota::check_trash(view, &self.marked, bytes.max(1))
     }
 }

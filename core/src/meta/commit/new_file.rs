@@ -227,7 +227,7 @@ pub fn check_nameless(tx: &mut Transaction<'_>, id: InodeId, file: &InodeRecord)
     // This gives back the reservation of the upload.
     quota::settle(tx)?;
     let marked = mark::of_inode(&tx.state, id, file)?;
-    quota::check_room(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
+    quota::check_space(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
 }
 
 /// Returns the number of copies of a new file. See [`NewInode::replication`].

@@ -1,6 +1,6 @@
 //! Tells readers which blobs have the bytes of a revision, and where their chunks are.
 
-use super::keeper::FoundKeeper;
+use super::reference::FoundReference;
 use super::trash::RemovalGrace;
 use super::{extent, version};
 use crate::limit::EXTENTS_PAGE_MAX;
@@ -10,7 +10,7 @@ use crate::meta::cluster::query;
 use crate::meta::record::{ExtentRecord, VersionId};
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::KeeperId;
+use crate::model::ReferenceId;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Extent, ExtentList, GroupLocations, ListExtents, LocateGroups};
 
@@ -46,7 +46,7 @@ pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<Grou
     let mut users = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
     let grace = RemovalGrace::read(view, query::time(view)?)?;
     while let Some(VersionId { inode, created }) = users.next(view)? {
-        if FoundKeeper::read(view, &grace, KeeperId::Version(inode, created))?.is_some() {
+        if FoundReference::read(view, &grace, ReferenceId::Version(inode, created))?.is_some() {
             return Ok(locations::of_groups(view, request, &record)?);
         }
     }

@@ -22,7 +22,7 @@ pub fn remove_version(
     version: &VersionRecord,
     room: &mut usize,
 ) -> Result<bool, MetadataError> {
-    if tx.has(Behaviour::FollowsKeepers) && GIVEN_UP.contains(&tx.state, id.created)? {
+    if tx.has(Behaviour::FollowsReferences) && GIVEN_UP.contains(&tx.state, id.created)? {
         tx.delete(GIVEN_UP, id.created);
     }
     // An edit clears the object's record, and leaves the rows of its parts.
@@ -92,7 +92,7 @@ fn release(
     let mut groups = REPLICATED_GROUPS_MAX;
     for blob in blobs {
         uses::remove(tx, blob, user)?;
-        if tx.has(Behaviour::FollowsKeepers) {
+        if tx.has(Behaviour::FollowsReferences) {
             need::lower(tx, blob, &mut groups)?;
         }
     }

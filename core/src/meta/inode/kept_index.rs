@@ -4,11 +4,11 @@
 
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{INDEXED_KEEPERS_PER_ENTRY, PARTS_MAX};
+use crate::limit::{INDEXED_REFERENCES_PER_ENTRY, PARTS_MAX};
 use crate::meta::record::{IndexProgress, KeptAs, KeptItem, KeptVersion};
 use crate::meta::state::{KEPT_AS, KEPT_VERSIONS, MULTIPARTS, PARTS, Transaction, UNINDEXED};
 use crate::meta::table::StateError;
-use crate::model::{KeeperRole, MultipartId, ObjectVersion};
+use crate::model::{MultipartId, ObjectVersion, ReferenceRole};
 use crate::name::NameBytes;
 use std::cmp::Reverse;
 
@@ -16,25 +16,25 @@ impl KeptAs {
     /// Returns the row for an older version. The commit `created` has created it.
     pub fn version(bucket: InodeId, key: NameBytes, created: CommitNumber, is_null: bool) -> KeptAs {
         let version = if is_null { ObjectVersion::Null } else { ObjectVersion::Id(created) };
-        KeptAs { bucket, key, role: KeeperRole::OlderVersion(version) }
+        KeptAs { bucket, key, role: ReferenceRole::OlderVersion(version) }
     }
 
     /// Returns the row for a part.
     pub fn part(bucket: InodeId, key: NameBytes, (upload, number): (MultipartId, u32)) -> KeptAs {
-        KeptAs { bucket, key, role: KeeperRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)) }
+        KeptAs { bucket, key, role: ReferenceRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)) }
     }
 }
 
 /// Records that a file has become an older version or a part.
 pub fn add(tx: &mut Transaction<'_>, file: InodeId, kept: &KeptAs) {
-    if tx.has(Behaviour::IndexesKeepers) {
+    if tx.has(Behaviour::IndexesReferences) {
         tx.put(KEPT_AS, file, kept);
     }
 }
 
 /// Undoes [`add`].
 pub fn remove(tx: &mut Transaction<'_>, file: InodeId) {
-    if tx.has(Behaviour::IndexesKeepers) {
+    if tx.has(Behaviour::IndexesReferences) {
         tx.delete(KEPT_AS, file);
     }
 }
@@ -50,11 +50,11 @@ pub fn begin(tx: &mut Transaction<'_>) -> Result<(), StateError> {
 
 /// Indexes the next older versions and parts from before the upgrade. Returns false if there are none.
 pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
-    if !tx.has(Behaviour::IndexesKeepers) {
+    if !tx.has(Behaviour::IndexesReferences) {
         return Ok(false);
     }
     let Some(mut progress) = UNINDEXED.get(&tx.state, ())? else { return Ok(false) };
-    let mut room = INDEXED_KEEPERS_PER_ENTRY;
+    let mut room = INDEXED_REFERENCES_PER_ENTRY;
     for (row, KeptVersion { is_null, item, .. }) in
         KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, room)?
     {

@@ -1,11 +1,11 @@
 //! Decides whether a blob is needed, and with how many copies. Repair, drains, `fsck`, `replication` and freeing all ask here.
 //!
-//! A blob has the copies of the most demanding version that uses it ([`asked_copies`]), and its record has this number. Keepers
+//! A blob has the copies of the most demanding version that uses it ([`asked_copies`]), and its record has this number. References
 //! other than files and older versions need at most one copy on each node that stays in the cluster. So they never hold up a
 //! drain. An upload still needs the write quorum for its commit.
 
-use super::keeper::{BlobKeepers, FoundKeeper, KeeperRecord};
 use super::past_file::{self, PAST_USES_READ_MAX};
+use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
 use super::trash::RemovalGrace;
 use crate::id::BlobNumber;
 use crate::id::InodeId;
@@ -14,7 +14,7 @@ use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, VersionId};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::KeeperKind;
+use crate::model::ReferenceKind;
 use crate::quorum::Redundancy;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
@@ -25,15 +25,15 @@ const USERS_MAX: usize = 64;
 /// What a blob is needed for.
 #[derive(Clone, Copy, Debug)]
 pub struct BlobNeed {
-    /// The status of its most important keeper.
+    /// The status of its most important reference.
     pub status: FileStatus,
     /// The number of copies that each chunk needs.
     pub copies: u8,
-    /// True if it has keepers, and all of them are given up. Nothing waits for its lost chunks.
+    /// True if it has references, and all of them are given up. Nothing waits for its lost chunks.
     pub is_given_up: bool,
 }
 
-/// What one keeper demands, the least first.
+/// What one reference demands, the least first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
     /// Its chunks are repaired while they have a copy. No drain waits for its lost chunks.
@@ -42,20 +42,20 @@ pub enum Demand {
     Quiet,
     /// The loss of a chunk raises the alarm.
     Alarm,
-    /// Like `Alarm`, and the keeper needs all its copies even if fewer nodes would stay after a drain.
+    /// Like `Alarm`, and the reference needs all its copies even if fewer nodes would stay after a drain.
     AllCopies,
 }
 
-impl FoundKeeper {
-    /// Returns what the keeper demands for its blobs.
+impl FoundReference {
+    /// Returns what the reference demands for its blobs.
     pub fn demand(&self, view: &dyn StateReader) -> Result<Demand, StateError> {
         if self.is_given_up(view)? {
             return Ok(Demand::GivenUp);
         }
         Ok(match self.role.kind() {
-            KeeperKind::File | KeeperKind::OlderVersion => Demand::AllCopies,
-            KeeperKind::Part | KeeperKind::Held | KeeperKind::Snapshot => Demand::Alarm,
-            KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => Demand::Quiet,
+            ReferenceKind::File | ReferenceKind::OlderVersion => Demand::AllCopies,
+            ReferenceKind::Part | ReferenceKind::Held | ReferenceKind::Snapshot => Demand::Alarm,
+            ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => Demand::Quiet,
         })
     }
 }
@@ -89,11 +89,11 @@ impl BlobNeeds {
             let status = FileStatus::Upload { progress: open.progress };
             return Ok(BlobNeed { status, copies: possible.max(write_quorum(asked)), is_given_up: false });
         }
-        let (mut keepers, mut most, mut copies) = (BlobKeepers::of(number, record), None, possible);
-        while let Some(keeper) = keepers.next(view, &self.grace)? {
-            let demand = keeper.demand(view)?;
+        let (mut references, mut most, mut copies) = (BlobReferences::of(number, record), None, possible);
+        while let Some(reference) = references.next(view, &self.grace)? {
+            let demand = reference.demand(view)?;
             most = most.max(Some(demand));
-            if demand == Demand::AllCopies && keeper.record.copies() > possible {
+            if demand == Demand::AllCopies && reference.record.copies() > possible {
                 copies = asked;
             }
             if demand >= Demand::Alarm && copies == asked {
@@ -108,10 +108,10 @@ impl BlobNeeds {
         Ok(BlobNeed { status, copies, is_given_up: most == Some(Demand::GivenUp) })
     }
 
-    /// Returns the number of copies that one keeper needs.
-    pub fn copies_of(&mut self, view: &dyn StateReader, keeper: &FoundKeeper) -> Result<u8, StateError> {
-        let asked = keeper.record.copies();
-        if keeper.demand(view)? == Demand::AllCopies { Ok(asked) } else { self.possible(view, asked) }
+    /// Returns the number of copies that one reference needs.
+    pub fn copies_of(&mut self, view: &dyn StateReader, reference: &FoundReference) -> Result<u8, StateError> {
+        let asked = reference.record.copies();
+        if reference.demand(view)? == Demand::AllCopies { Ok(asked) } else { self.possible(view, asked) }
     }
 
     /// Limits `asked` to the number of nodes that stay in the cluster, but not below the default number of copies.
@@ -148,14 +148,15 @@ pub fn asked_copies(
         }
         files.push(user.inode);
         if counts(user) {
-            copies = copies.max(KeeperRecord::of_user(view, user)?.copies());
+            copies = copies.max(ReferenceRecord::of_user(view, user)?.copies());
         }
     }
     if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
         if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len() == PAST_USES_READ_MAX {
             return Ok(copies.max(record.copies()));
         }
-        let past = past_file::keepers_of(view, number, &files)?.into_iter().filter_map(|file| file.record.redundancy());
+        let past =
+            past_file::references_of(view, number, &files)?.into_iter().filter_map(|file| file.record.redundancy());
         copies = past.fold(copies, |most, redundancy| most.max(redundancy.copies()));
     }
     Ok(copies)

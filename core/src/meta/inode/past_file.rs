@@ -16,7 +16,7 @@ use crate::model::{ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use crate::name::{FileName, NameBytes};
 use std::collections::BTreeSet;
 
-/// Maximum number of past rows that are read to find the keepers of a blob.
+/// Maximum number of past rows that are read to find the references of a blob.
 pub const PAST_USES_READ_MAX: usize = 64;
 
 /// A file or directory as a snapshot has it.
@@ -157,23 +157,23 @@ pub fn covered_by(view: &dyn StateReader, Snapshot { root, number }: Snapshot) -
 
 /// Returns the files in snapshots that keep a blob, the newest first. `users` are files whose live versions use it: a snapshot reads
 /// their live extents until these change. If several snapshots of a root have the same version and redundancy, only the newest is returned.
-pub fn keepers_of(view: &dyn StateReader, blob: BlobNumber, users: &[InodeId]) -> Result<Vec<PastFile>, StateError> {
+pub fn references_of(view: &dyn StateReader, blob: BlobNumber, users: &[InodeId]) -> Result<Vec<PastFile>, StateError> {
     let (mut candidates, mut files) = (BTreeSet::new(), BTreeSet::from_iter(users.iter().copied()));
     for (_, root, inode, number) in uses::past_uses(blob, InodeId(0)).keys(view, PAST_USES_READ_MAX)? {
         candidates.extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
         files.insert(inode);
     }
     files.into_iter().try_for_each(|inode| changes_of(view, inode, &mut candidates))?;
-    let (mut keepers, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut references, mut seen) = (Vec::new(), BTreeSet::new());
     for (snapshot, inode) in candidates.into_iter().rev() {
         let Some(file) = PastFile::read(view, snapshot, inode)? else { continue };
         let kind = file.record.version().map(|version| (snapshot.root, version.created, file.record.redundancy()));
         if !seen.contains(&kind) && file.keeps(view, blob)? {
             seen.insert(kind);
-            keepers.push(file);
+            references.push(file);
         }
     }
-    Ok(keepers)
+    Ok(references)
 }
 
 /// Returns true if a snapshot has a blob in a file, and lets `requester` read the file.

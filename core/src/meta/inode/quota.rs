@@ -100,7 +100,7 @@ fn check_unused(
 }
 
 /// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these directories.
-pub fn check_room(
+pub fn check_space(
     view: &dyn StateReader,
     marked: &MarkedDirectories,
     amount: Amount,

@@ -27,7 +27,7 @@ impl Command {
             | Command::DescribeHost(_)
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
-            | Command::GiveUpKeeper(_)
+            | Command::AbandonReference(_)
             | Command::RecordRequest(_)
             | Command::RecordEvents(_)
             | Command::CheckedRevokeKey(_)
@@ -82,7 +82,7 @@ impl Command {
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
             Command::ChangeOwner(change) => access.require(&change.target, Right::Write),
             Command::SetReplication(request) => access.may_set_replication(request),
-            Command::SetKeeperCopies(request) => access.may_set_keeper_copies(request),
+            Command::SetReferenceCopies(request) => access.may_set_reference_copies(request),
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),
             Command::ResumeSession(request) => access.may_resume(request),

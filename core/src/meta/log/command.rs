@@ -36,10 +36,10 @@ use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{admission, change, multipart, resume, small_file, upload};
 use crate::meta::inode::{kept_index, reservation};
-use crate::meta::keeper::give_up::GiveUpKeeper;
-use crate::meta::keeper::{copies, give_up};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
+use crate::meta::reference::give_up::AbandonReference;
+use crate::meta::reference::{copies, give_up};
 use crate::meta::replica::coding::{AdvanceCoding, RecordOldClient};
 use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::{UncountCopies, UncountSpreadCopies};
@@ -62,7 +62,7 @@ use crate::model::{
     ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion,
     OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost,
     RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes,
-    SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
+    SetBucketLimit, SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota, SetReferenceCopies,
     SetReplication, SkipRevocationLists, StoredObject,
 };
 use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, OrderOutcome, SetMirroredFacts, TakeMirrorSnapshot};
@@ -219,8 +219,8 @@ commands! {
     once       RemoveHost      => (),              host::remove;
     repeatable RevokeIssuers   => Vec<KeyId>,      issuer::revoke_earlier;
     [SECOND]
-    once       SetKeeperCopies => ChangedReplication, copies::set;
-    once       GiveUpKeeper    => GivenUp,         give_up::give_up;
+    once       SetReferenceCopies => ChangedReplication, copies::set;
+    once       AbandonReference    => GivenUp,         give_up::give_up;
     repeatable RecordKeyUse    => bool,            key_admission::record_use;
     repeatable RecordRootKey   => bool,            key_admission::record_root_key;
     repeatable RecordListReport => (),             returned_lists::record;
@@ -327,9 +327,9 @@ impl Command {
 
 /// Raises the level, and starts the work that the new level needs on the existing rows.
 fn raise_level(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
-    let had_index = tx.has(Behaviour::IndexesKeepers);
+    let had_index = tx.has(Behaviour::IndexesReferences);
     let is_raised = upgrade::raise(tx, command)?;
-    if !had_index && tx.has(Behaviour::IndexesKeepers) {
+    if !had_index && tx.has(Behaviour::IndexesReferences) {
         kept_index::begin(tx)?;
     }
     Ok(is_raised)
@@ -482,10 +482,10 @@ impl fmt::Display for Command {
             Command::SetReplication(SetReplication { target, copies }) => {
                 write!(f, "set the copies of {target} to {copies:?}")
             }
-            Command::SetKeeperCopies(SetKeeperCopies { keeper, copies }) => {
-                write!(f, "set the copies of {keeper:?} to {copies:?}")
+            Command::SetReferenceCopies(SetReferenceCopies { reference, copies }) => {
+                write!(f, "set the copies of {reference:?} to {copies:?}")
             }
-            Command::GiveUpKeeper(GiveUpKeeper { request, .. }) => write!(f, "give up {:?}", request.keeper),
+            Command::AbandonReference(AbandonReference { request, .. }) => write!(f, "give up {:?}", request.reference),
             Command::SetAttributes(request) => write!(f, "set attributes of {}", request.target),
             Command::ChangeOwner(request) => write!(f, "change the owner of {}", request.target),
             Command::DescribeHost(DescribeHost { name, .. }) => write!(f, "describe the host {name}"),

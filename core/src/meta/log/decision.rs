@@ -11,8 +11,8 @@ use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::{
-    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace, GivenUp, KeeperFate,
-    Purged, SetUpUser, Signer,
+    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace, GivenUp, Purged,
+    ReferenceFate, SetUpUser, Signer,
 };
 use crate::settings::CLUSTER_SETTINGS;
 
@@ -72,8 +72,8 @@ impl Command {
             | Command::ChangeGrant(_)
             | Command::SetQuota(_)
             | Command::SetReplication(_)
-            | Command::SetKeeperCopies(_)
-            | Command::GiveUpKeeper(_)
+            | Command::SetReferenceCopies(_)
+            | Command::AbandonReference(_)
             | Command::Purge(_)
             | Command::AddAccessKey(_)
             | Command::RevokeAccessKey(_)
@@ -201,10 +201,10 @@ impl PendingEvents {
             (_, Outcome::SetQuota(change)) => {
                 only_if(change.before != change.after, Decision::QuotaChanged { by, change })
             }
-            (_, Outcome::GiveUpKeeper(GivenUp { place, role, fate })) => {
-                only_if(fate != KeeperFate::NotLost, Decision::KeeperGivenUp { by, place, role, others: 0 })
+            (_, Outcome::AbandonReference(GivenUp { place, role, fate })) => {
+                only_if(fate != ReferenceFate::NotLost, Decision::ReferenceAbandoned { by, place, role, others: 0 })
             }
-            (_, Outcome::SetReplication(changed) | Outcome::SetKeeperCopies(changed)) => {
+            (_, Outcome::SetReplication(changed) | Outcome::SetReferenceCopies(changed)) => {
                 let ChangedReplication { place, before, after } = changed;
                 only_if(before != after.copies, Decision::RedundancySet { by, place, copies: after.copies, others: 0 })
             }

@@ -73,8 +73,8 @@ pub fn delete_latest(
         // A marker for a file is never refused, but these could be added without end.
         let marked = mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?;
         quota::settle(tx)?;
-        match quota::check_room(&tx.state, &marked, Amount::file(0), Amount::default()) {
-            Err(MetadataError::Refused(_)) => return Err(BucketRefusal::NoRoom.into()),
+        match quota::check_space(&tx.state, &marked, Amount::file(0), Amount::default()) {
+            Err(MetadataError::Refused(_)) => return Err(BucketRefusal::NoSpace.into()),
             checked => checked?,
         }
         versioning::add_marker(tx, bucket, key, marked)?;

@@ -3,8 +3,8 @@
 use super::MarkedDirectories;
 use crate::id::InodeId;
 use crate::model::{
-    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeeperRole, KeySecret, MultipartId, ObjectLock,
-    ObjectProperties, Principal, PrivateKey, Rights,
+    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock, ObjectProperties,
+    Principal, PrivateKey, ReferenceRole, Rights,
 };
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime};
@@ -97,7 +97,7 @@ pub struct KeptAs {
     /// The key in it.
     pub key: NameBytes,
     /// Which version or part the file is.
-    pub role: KeeperRole,
+    pub role: ReferenceRole,
 }
 
 /// How far the older versions and parts from level 1 are indexed. Each field is the key of the last row that is done.

@@ -62,10 +62,10 @@ pub struct RecordOldClient {
     pub name: String,
 }
 
-/// The copies of the members of one stripe, according to the records.
+/// The copies of the shards of one stripe, according to the records.
 pub(super) struct RecordedStripe {
-    /// For each member that exists, its position and its copies that count. The flag is true for a verified one.
-    members: Vec<(ChunkIndex, Vec<(Holder, bool)>)>,
+    /// For each shard that exists, its position and its copies that count. The flag is true for a verified one.
+    shards: Vec<(ChunkIndex, Vec<(Holder, bool)>)>,
 }
 
 impl RecordedStripe {
@@ -78,8 +78,8 @@ impl RecordedStripe {
     ) -> Result<RecordedStripe, StateError> {
         let (own, stripe) = (chunk.group(), shape.stripe_of(chunk).0);
         let other = GROUPS.referred(view, (blob, if own.is_parity() { own.data() } else { own.parity() }))?;
-        let mut members = Vec::new();
-        for chunk in stripe.members().map(|member| stripe.chunk(member)) {
+        let mut shards = Vec::new();
+        for chunk in stripe.shards().map(|shard| stripe.chunk(shard)) {
             let (record, mut copies) = (if chunk.group() == own { group } else { &other }, Vec::new());
             for holder in record.holders().iter().filter(|holder| holder.held.has(chunk.slot())) {
                 if let Some(verified) = generations.verified(view, holder)? {
@@ -87,17 +87,17 @@ impl RecordedStripe {
                     copies.push((Holder { node: holder.node, domains }, verified.has(chunk.slot())));
                 }
             }
-            members.push((chunk, copies));
+            shards.push((chunk, copies));
         }
-        Ok(RecordedStripe { members })
+        Ok(RecordedStripe { shards })
     }
 
-    /// Returns the holders of each member for which `counts` is true, given the member, the node and whether the copy is verified.
+    /// Returns the holders of each shard for which `counts` is true, given the shard, the node and whether the copy is verified.
     pub fn holders(&self, counts: impl Fn(ChunkIndex, NodeId, bool) -> bool) -> Vec<Vec<Holder>> {
-        let of_member = |(chunk, copies): &(ChunkIndex, Vec<(Holder, bool)>)| {
+        let of_shard = |(chunk, copies): &(ChunkIndex, Vec<(Holder, bool)>)| {
             copies.iter().filter(|(it, is_verified)| counts(*chunk, it.node, *is_verified)).map(|(it, _)| *it).collect()
         };
-        self.members.iter().map(of_member).collect()
+        self.shards.iter().map(of_shard).collect()
     }
 
     /// Returns true if each data chunk has `copies` verified copies on nodes that are `alive`, in enough failure domains.
@@ -107,7 +107,7 @@ impl RecordedStripe {
         let has_enough = |((chunk, _), holders): (&(ChunkIndex, _), Vec<Holder>)| {
             chunk.group().is_parity() || can_replace_stripe(&holders, copies, &all)
         };
-        self.members.iter().zip(holders).all(has_enough)
+        self.shards.iter().zip(holders).all(has_enough)
     }
 }
 

@@ -1,20 +1,20 @@
-//! Counts the live copies of chunks, and names the keepers that lack some.
+//! Counts the live copies of chunks, and names the references that lack some.
 
 use super::group_facts;
 use crate::id::NodeId;
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use crate::location::{Domains, can_improve};
 use crate::meta::blob::group_index;
-use crate::meta::inode::keeper::BlobKeepers;
 use crate::meta::inode::need::{BlobNeeds, Demand};
+use crate::meta::inode::reference::BlobReferences;
 use crate::meta::inode::requester::Requester;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
-use crate::model::{KeeperRole, NodeMode};
+use crate::model::{NodeMode, ReferenceRole};
 use crate::refusal::Refusal;
 use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
 use crate::wire::metadata::{
-    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind, KeeperAtRisk,
+    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind, ReferenceAtRisk,
 };
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 const CURSOR_BYTES_MAX: usize = 64;
 
 /// Counts the copies of the next chunks on the storage nodes `live`. The totals have the chunks whose loss raises the alarm.
-/// With [`CountCopies::without`], they have all that a drain waits for. [`CountedCopies::others`] has the remaining keepers.
+/// With [`CountCopies::without`], they have all that a drain waits for. [`CountedCopies::others`] has the remaining references.
 ///
 /// # Errors
 /// [`Refusal::Malformed`] for an impossible cursor. Also fails if the state cannot be read.
@@ -110,12 +110,12 @@ pub fn degraded_files(
         let groups = group_facts::group_facts(view, &[*place])?;
         let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else { continue };
         for file in at_risk(view, requester, group, ChunkTotals::default(), None)? {
-            let (keeper, FileAtRisk { name, kind, copies, .. }) = (file.keeper().cloned().into(), file);
+            let (reference, FileAtRisk { name, kind, copies, .. }) = (file.reference().cloned().into(), file);
             // A file can consist of several blobs.
             if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name) {
                 file.lacking += *lacking;
             } else if room.take(2 * name.as_bytes().len()) {
-                files.push(DegradedFile { name, kind, copies, lacking: *lacking, keeper });
+                files.push(DegradedFile { name, kind, copies, lacking: *lacking, reference });
             } else {
                 return Ok(DegradedFiles { files, more: true });
             }
@@ -161,7 +161,7 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
     totals
 }
 
-/// Returns up to [`NAMES_PER_CONTENT_MAX`] keepers of the blob of a group. Leaves out those that matter less than another one.
+/// Returns up to [`NAMES_PER_CONTENT_MAX`] references of the blob of a group. Leaves out those that matter less than another one.
 fn at_risk(
     view: &dyn StateReader,
     requester: &Requester,
@@ -175,17 +175,17 @@ fn at_risk(
         _ if needs.of(view, group.blob, &record)?.is_given_up => Demand::GivenUp,
         FileStatus::Upload { .. } | FileStatus::Removed | FileStatus::Gone => Demand::Quiet,
     };
-    let mut keepers = BlobKeepers::of(group.blob, &record);
+    let mut references = BlobReferences::of(group.blob, &record);
     while files.len() < NAMES_PER_CONTENT_MAX
-        && let Some(found) = keepers.next(view, &needs.grace)?
+        && let Some(found) = references.next(view, &needs.grace)?
     {
         let demand = found.demand(view)?;
         if demand >= least {
-            let keeper = found.describe(view, requester)?;
+            let reference = found.describe(view, requester)?;
             let copies =
-                if found.role == KeeperRole::Upload { group.replication } else { needs.copies_of(view, &found)? };
-            let ((kind, name), is_given_up) = (FileKind::of(&keeper), demand == Demand::GivenUp);
-            let found = Some(KeeperAtRisk { keeper, lost, is_given_up }).into();
+                if found.role == ReferenceRole::Upload { group.replication } else { needs.copies_of(view, &found)? };
+            let ((kind, name), is_given_up) = (FileKind::of(&reference), demand == Demand::GivenUp);
+            let found = Some(ReferenceAtRisk { reference, lost, is_given_up }).into();
             files.push(FileAtRisk { name, kind, copies, totals, found });
         }
     }

@@ -125,8 +125,8 @@ fn note_agreement(
     Ok(())
 }
 
-/// Returns how many members of the stripe of a coded chunk have a disk of their own. Without the copy on `without`, if that is given.
-fn spread_members(
+/// Returns how many shards of the stripe of a coded chunk have a disk of their own. Without the copy on `without`, if that is given.
+fn spread_shards(
     tx: &Transaction<'_>,
     group: &GroupRecord,
     chunk: ChunkId,
@@ -135,7 +135,7 @@ fn spread_members(
     let Some(coding) = group.coding.filter(|coding| coding.stage == CodingStage::Coded) else { return Ok(0) };
     let (place, mut generations) = ((chunk.blob.number, chunk.index), StoreGenerations::default());
     let stripe = RecordedStripe::read(&tx.state, &mut generations, place, (group, coding.shape))?;
-    let holders = stripe.holders(|member, node, _| (member, Some(node)) != (chunk.index, without));
+    let holders = stripe.holders(|shard, node, _| (shard, Some(node)) != (chunk.index, without));
     Ok(generations.spread_limit(&tx.state)?.assign(&holders).iter().flatten().count())
 }
 
@@ -154,10 +154,10 @@ fn add_copy(
     let target = tx.node(copy.target)?.filter(is_current);
     let Some(target) = target else { return Ok(None) };
     let slot = chunk.index.slot();
-    let (before, members_before) = (counted(tx, group, slot)?, spread_members(tx, group, chunk, None)?);
+    let (before, shards_before) = (counted(tx, group, slot)?, spread_shards(tx, group, chunk, None)?);
     let replication = group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
     if group.coding.is_some() {
-        // A member can be rebuilt on the disk that has its bad copy.
+        // A shard can be rebuilt on the disk that has its bad copy.
         group.forget_bad(slot);
     }
     // The new copy counts as verified only when its own node reports this.
@@ -176,8 +176,8 @@ fn add_copy(
             && lives.as_ref().is_some_and(|node| holder.is_on(placed(node)))
     });
     let is_left_over = copy.reason != CopyReason::StoreLost && (after > before || after > u32::from(replication));
-    // Keep the replaced copy if the stripe's spread would suffer: the new copy may be next to another member of the stripe.
-    let may_go = !counts || is_left_over && spread_members(tx, group, chunk, Some(replaced))? >= members_before;
+    // Keep the replaced copy if the stripe's spread would suffer: the new copy may be next to another shard of the stripe.
+    let may_go = !counts || is_left_over && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before;
     let is_gone = may_go && group.remove_copy(slot, replaced);
     Ok(Some(is_gone.then_some(replaced)))
 }

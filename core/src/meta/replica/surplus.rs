@@ -5,7 +5,7 @@
 //! copy. The log entry that permits this first removes the copy from the records, and only if enough other copies were
 //! read back by nodes that are alive, in enough failure domains. So there is no moment at which a recorded copy is being deleted.
 //!
-//! A member of a stripe needs no other copies, but all members must keep a disk of their own. See [`is_surplus`].
+//! A shard of a stripe needs no other copies, but all shards must keep a disk of their own. See [`is_surplus`].
 //!
 //! Late messages must not count the deleted copy again. Two marks prevent this: [`GroupRecord::drop_copy`] closes the group
 //! to reports of uploads, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes receipts of earlier orders obsolete.
@@ -38,7 +38,7 @@ pub struct UncountCopies {
     pub alive: BTreeSet<NodeId>,
 }
 
-/// Like [`UncountCopies`], while six hosts have room. The members of a stripe must then be on six hosts.
+/// Like [`UncountCopies`], while six hosts have room. The shards of a stripe must then be on six hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncountSpreadCopies(pub UncountCopies);
 
@@ -47,7 +47,7 @@ pub struct UncountSpreadCopies(pub UncountCopies);
 pub struct OtherCopies<'a> {
     /// Only the copies on these nodes count.
     pub alive: &'a BTreeSet<NodeId>,
-    /// True if each member of a stripe needs a host of its own.
+    /// True if each shard of a stripe needs a host of its own.
     pub is_one_per_host: bool,
 }
 
@@ -64,7 +64,7 @@ impl OtherCopies<'_> {
 /// - Without parity, and in the stage `Leaving`, the chunk needs `replication` other copies in enough failure domains. A parity chunk needs
 ///   that many copies of each data chunk of its stripe.
 /// - While the parity is built, nothing is surplus.
-/// - When it is coded, each member of its stripe needs a disk of its own, within the [`SpreadLimit`](crate::erasure::SpreadLimit).
+/// - When it is coded, each shard of its stripe needs a disk of its own, within the [`SpreadLimit`](crate::erasure::SpreadLimit).
 pub fn is_surplus(
     view: &dyn StateReader,
     generations: &mut StoreGenerations,
@@ -77,8 +77,8 @@ pub fn is_surplus(
         Some((CodingStage::Building, _)) => return Ok(false),
         Some((CodingStage::Coded, shape)) => {
             let stripe = RecordedStripe::read(view, generations, place, (group, shape))?;
-            let stays = |member, holder, is_verified| {
-                is_verified && alive.contains(&holder) && (member, holder) != (chunk.index, node)
+            let stays = |shard, holder, is_verified| {
+                is_verified && alive.contains(&holder) && (shard, holder) != (chunk.index, node)
             };
             let limit = generations.spread_limit(view)?;
             return Ok(if is_one_per_host { limit.one_per_host() } else { limit }.is_met(&stripe.holders(stays)));
@@ -110,7 +110,7 @@ pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<Drop
     drop_copies(tx, command, false)
 }
 
-/// Like [`uncount`], with one member of a stripe on each host.
+/// Like [`uncount`], with one shard of a stripe on each host.
 pub fn uncount_spread(tx: &mut Transaction<'_>, command: &UncountSpreadCopies) -> Result<DroppedCopies, MetadataError> {
     drop_copies(tx, &command.0, true)
 }

@@ -39,7 +39,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
         }
         let (before, after) = (held.as_deref().map_or(is_lost.into(), count), locks.as_deref().map_or(0, count));
         if after > before {
-            check_room(tx, &claims, after)?;
+            check_space(tx, &claims, after)?;
         }
         is_granted = locks.as_ref().map_or(Ok(true), |locks| can_add(&claims, locks))?;
         if is_granted {
@@ -82,7 +82,7 @@ pub(super) fn restore(
     locks: Vec<Lock>,
 ) -> Result<(), MetadataError> {
     let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
-    check_room(tx, &claims, count(&locks))?;
+    check_space(tx, &claims, count(&locks))?;
     if !can_add(&claims, &locks)? {
         return Err(Refusal::SessionEnded.into());
     }
@@ -99,7 +99,7 @@ fn count(locks: &[Lock]) -> usize {
 }
 
 /// Fails unless the caller can have a claim of `wanted` locks on a file beside those of other sessions.
-fn check_room(tx: &Transaction<'_>, others: &FileClaims, wanted: usize) -> Result<(), MetadataError> {
+fn check_space(tx: &Transaction<'_>, others: &FileClaims, wanted: usize) -> Result<(), MetadataError> {
     let all = wanted + others.0.values().map(|locks| count(locks)).sum::<usize>();
     // One user must not take the locks of all others.
     let mut kept_free = 0;

@@ -85,10 +85,10 @@ impl Leader {
         self.groups().iter().map(|group| group.coding().map(|facts| facts.coding.stage)).collect()
     }
 
-    /// Returns the members of all stripes, or else the data chunks.
+    /// Returns the shards of all stripes, or else the data chunks.
     fn chunks(&self) -> Vec<ChunkFacts> {
         let of_group = |group: GroupFacts| match group.coding() {
-            Some(facts) => facts.stripes.iter().flat_map(|stripe| stripe.members.clone()).collect(),
+            Some(facts) => facts.stripes.iter().flat_map(|stripe| stripe.shards.clone()).collect(),
             None => group.chunks,
         };
         self.groups().into_iter().flat_map(of_group).collect()
@@ -256,7 +256,7 @@ fn a_file_is_coded_and_gets_its_copies_back() {
 }
 
 #[test]
-fn a_copy_goes_only_if_all_members_keep_a_disk_of_their_own() {
+fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"])) };
     leader.run();
     let before = leader.copies();
@@ -267,7 +267,7 @@ fn a_copy_goes_only_if_all_members_keep_a_disk_of_their_own() {
     }
     leader.advance(CodingStep::Complete);
     assert_eq!(leader.stages(), [Some(CodingStage::Coded); 2]);
-    // The first host is asked last, so it would keep three members.
+    // The first host is asked last, so it would keep three shards.
     for node in (1..=7).rev() {
         leader.delete(node, leader.chunks().iter().map(stored).collect());
     }
@@ -275,7 +275,7 @@ fn a_copy_goes_only_if_all_members_keep_a_disk_of_their_own() {
 }
 
 #[test]
-fn a_copy_stays_while_another_member_is_on_a_dead_disk() {
+fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
     let chunks = leader.chunks();
     let free = (1..=7).find(|node| chunks[..6].iter().all(|it| leader.holders(it) != [*node])).unwrap();
@@ -287,7 +287,7 @@ fn a_copy_stays_while_another_member_is_on_a_dead_disk() {
 }
 
 #[test]
-fn six_hosts_get_one_member_each() {
+fn six_hosts_get_one_shard_each() {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
     assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
     let moved = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
@@ -296,7 +296,7 @@ fn six_hosts_get_one_member_each() {
 }
 
 #[test]
-fn two_zones_keep_their_copies_and_three_get_two_members_each() {
+fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
     for (zones, stage) in [(&[1, 1, 1, 2, 2, 2][..], None), (&[1, 1, 1, 1, 2, 2, 3, 3], Some(CodingStage::Coded))] {
         let mut machine = Machine::with_nodes(0);
         for (node, zone) in (1..).zip(zones) {
@@ -315,7 +315,7 @@ fn two_zones_keep_their_copies_and_three_get_two_members_each() {
 }
 
 #[test]
-fn a_copy_beside_another_member_replaces_nothing() {
+fn a_copy_beside_another_shard_replaces_nothing() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let chunks = leader.chunks();
     leader.copy(&chunks[0], leader.holders(&chunks[1])[0], true);
@@ -323,7 +323,7 @@ fn a_copy_beside_another_member_replaces_nothing() {
 }
 
 #[test]
-fn a_drain_moves_each_member_once() {
+fn a_drain_moves_each_shard_once() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     join_at(&mut leader.machine, 7, Location { host: "a".to_owned(), ..Location::default() });
     let made = counters(&leader.machine.state).unwrap().copies_made;
@@ -342,7 +342,7 @@ fn with_avoided_host() -> Leader {
 }
 
 #[test]
-fn a_drained_member_waits_for_a_host_of_its_own() {
+fn a_drained_shard_waits_for_a_host_of_its_own() {
     let mut leader = with_avoided_host();
     leader.machine.once(SetNodeMode { node: NodeId(7), mode: NodeMode::Draining }).unwrap();
     leader.run();
@@ -354,7 +354,7 @@ fn a_drained_member_waits_for_a_host_of_its_own() {
 }
 
 #[test]
-fn a_lost_member_is_rebuilt_beside_another_and_gets_its_own_host_later() {
+fn a_lost_shard_is_rebuilt_beside_another_and_gets_its_own_host_later() {
     let mut leader = Leader { dead: vec![7], ..with_avoided_host() };
     (0..3).for_each(|_| leader.round());
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
@@ -364,7 +364,7 @@ fn a_lost_member_is_rebuilt_beside_another_and_gets_its_own_host_later() {
 }
 
 #[test]
-fn the_only_host_of_a_new_zone_gets_one_member_of_each_stripe() {
+fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
     let mut leader = Leader { rebalances: true, ..Leader::coded(&["a", "b", "c", "d", "e", "f"]) };
     let made = counters(&leader.machine.state).unwrap().copies_made;
     let location = Location { zone: "new".to_owned(), host: "g".to_owned(), ..Location::default() };
@@ -384,8 +384,8 @@ fn wrong_parity_of_one_host_is_never_relied_on() {
         for facts in
             leader.groups().iter().filter_map(GroupFacts::coding).filter(|it| it.coding.stage == CodingStage::Coded)
         {
-            let mut members = facts.stripes.iter().flat_map(|stripe| &stripe.members);
-            assert!(members.all(|member| member.checksum == checksum(member.chunk.index.0, 0)), "host {host} lies");
+            let mut shards = facts.stripes.iter().flat_map(|stripe| &stripe.shards);
+            assert!(shards.all(|shard| shard.checksum == checksum(shard.chunk.index.0, 0)), "host {host} lies");
         }
         disagreements += counters(&leader.machine.state).unwrap().coding.disagreements;
     }
@@ -402,8 +402,8 @@ fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
     let group = leader.groups().remove(1);
     let facts = group.coding().unwrap();
     let neighbour = NodeId(((facts.coding.encoder.0 - 1) ^ 1) + 1);
-    for (member, target) in facts.stripes[0].members.iter().zip(1..) {
-        let ChunkFacts { chunk, epoch, checksum, .. } = *member;
+    for (shard, target) in facts.stripes[0].shards.iter().zip(1..) {
+        let ChunkFacts { chunk, epoch, checksum, .. } = *shard;
         let (to, reason) = (leader.nodes()[&NodeId(target)], CopyReason::TooFew);
         let copy =
             CopyOrder { target: NodeId(target), incarnation: to.incarnation, drops: to.drops, replaces: None, reason };
@@ -440,7 +440,7 @@ fn parity_that_a_recovery_has_forgotten_is_kept() {
 }
 
 #[test]
-fn a_chunk_is_lost_only_below_four_members() {
+fn a_chunk_is_lost_only_below_four_shards() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![1, 3, 5];
     assert_eq!(leader.margin(), None);
@@ -454,7 +454,7 @@ fn a_chunk_is_lost_only_below_four_members() {
 }
 
 #[test]
-fn the_members_of_a_lost_host_get_stand_ins() {
+fn the_shards_of_a_lost_host_get_stand_ins() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![5, 6];
     leader.run();
@@ -516,7 +516,7 @@ fn whatever_holds_coding_back_is_a_problem() {
     let cases: [(&[&str], Change, _); 5] = [
         (&THREE_HOSTS, |_| {}, None),
         (&["a", "a", "a", "b", "b", "c"], |_| {}, Some(CodingObstacle::Disks)),
-        (&THREE_HOSTS, |leader| leader.dead.push(4), Some(CodingObstacle::Room)),
+        (&THREE_HOSTS, |leader| leader.dead.push(4), Some(CodingObstacle::Space)),
         (&THREE_HOSTS, |leader| leader.set("rebalance_mib_per_s=0"), Some(CodingObstacle::NoBudget)),
         (
             &THREE_HOSTS,
@@ -561,10 +561,11 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
 fn a_file_that_can_be_decoded_is_not_given_up() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let file = leader.machine.stat("f").unwrap();
-    let request = GiveUp { keeper: KeeperId::Version(file.inode, file.commit), lost: (leader.blob, GroupIndex(0)) };
+    let request =
+        GiveUp { reference: ReferenceId::Version(file.inode, file.commit), lost: (leader.blob, GroupIndex(0)) };
     for (present, is_lost) in [(&[3, 4, 5, 6][..], false), (&[4, 5, 6], true)] {
-        let given_up = leader.machine.once(GiveUpKeeper { request, present: ids(present).into_iter().collect() });
-        assert_eq!(given_up.unwrap().fate != KeeperFate::NotLost, is_lost);
+        let given_up = leader.machine.once(AbandonReference { request, present: ids(present).into_iter().collect() });
+        assert_eq!(given_up.unwrap().fate != ReferenceFate::NotLost, is_lost);
     }
 }
 

@@ -2,12 +2,12 @@
 
 mod boundary;
 mod bucket;
-mod keeper;
 mod lifecycle;
 mod lock;
 mod model;
 mod multipart;
 mod name;
+mod reference;
 
 use super::*;
 use crate::time::DAY_MS;
@@ -199,7 +199,7 @@ fn conditions_are_compared_with_the_current_version() {
 }
 
 #[test]
-fn every_door_keeps_versions_and_none_edits_them() {
+fn every_interface_keeps_versions_and_none_edits_them() {
     let mut bucket = Bucket::versioned();
     let machine = &mut bucket.machine;
     machine.signer = None;
@@ -238,7 +238,7 @@ fn versions_and_delete_markers_count_against_the_quota() {
     let first = [1, 2, 3].map(|content| bucket.put("a", content))[0];
     assert!(matches!(bucket.put_with(bucket.object("a", 4)), Err(Refusal::QuotaExceeded(_))));
     assert!(bucket.delete("a", None).is_ok(), "deleting a file always works");
-    assert_eq!(bucket.delete("a", None), Err(BucketRefusal::NoRoom));
+    assert_eq!(bucket.delete("a", None), Err(BucketRefusal::NoSpace));
     assert_eq!(bucket.delete("a", first), Ok(None));
     assert_eq!(bucket.versions(), ["a=-", "a=3", "a=2"]);
 }

@@ -93,7 +93,7 @@ fn data_counts_and_neither_holes_nor_unused_bytes_do() {
 }
 
 #[test]
-fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_room() {
+fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
     let mut machine = Machine::with_quota(bytes(100));
     let files = ["q/a", "q/b", "q/c"].map(|name| {
         let file = machine.store(name, 90).unwrap();

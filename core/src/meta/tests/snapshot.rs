@@ -320,7 +320,8 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
     machine.user = "alice";
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
     let past = machine.past_id("r/.snapshots/s/d/a");
-    let request = SetKeeperCopies { keeper: KeeperId::Snapshot(past.inode.original(), past.commit), copies: Some(2) };
+    let request =
+        SetReferenceCopies { reference: ReferenceId::Snapshot(past.inode.original(), past.commit), copies: Some(2) };
     assert_eq!((machine.once(request).err(), copies(&machine)), (Some(Refusal::NotPermitted), [3].into()));
     machine.user = ADMIN;
     machine.once(request).unwrap();

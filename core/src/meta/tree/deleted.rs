@@ -71,14 +71,14 @@ pub fn list_deleted(
             continue;
         }
         let found = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
-        let has_room = if let Some(found) = &found {
+        let has_space = if let Some(found) = &found {
             room.take(found.entry.bytes())
         } else {
             // A page passes over a limited number of such rows, so that it never takes long.
             expired += 1;
             expired <= LIST_PAGE_MAX
         };
-        if !has_room {
+        if !has_space {
             page.next = last;
             break;
         }

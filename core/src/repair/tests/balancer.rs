@@ -107,12 +107,12 @@ fn the_worst_chunk_is_explained() {
     let told = explain(&[group], &view, &OrderLeases::default(), &RepairBacklog::default()).unwrap();
     assert_eq!((told.chunk, told.waits), (chunk_id(1, 1), Some(WaitReason::LeftToPrimary)));
     let others =
-        [(NodeVerdict::Free, NodeId(3)), (NodeVerdict::SameDomain, NodeId(4)), (NodeVerdict::NoRoom, NodeId(5))];
+        [(NodeVerdict::Free, NodeId(3)), (NodeVerdict::SameDomain, NodeId(4)), (NodeVerdict::NoSpace, NodeId(5))];
     assert_eq!(told.nodes[2..], others);
 }
 
 #[test]
-fn a_failing_disk_is_drained_alone_and_only_if_there_is_room() {
+fn a_failing_disk_is_drained_alone_and_only_if_there_is_space() {
     let drained = |facts: &[NodeFacts], reports: &[(u64, u32)]| {
         let mut errors = DiskErrors::default();
         reports.iter().for_each(|(reported, hours)| errors.record(NodeId(1), *reported, HOUR * *hours));

@@ -257,7 +257,7 @@ pub struct StorageLoad {
     /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored any.
     pub backup_bytes: u64,
     /// True if the node should keep backups of the metadata, and the last one did not fit on its disk.
-    pub lacks_room_for_backup: bool,
+    pub lacks_space_for_backup: bool,
     /// Number of copies that the node still has to make on other nodes, or to report.
     pub pending_copies: u64,
     /// Milliseconds since the node has stored a backup of the metadata; absent if its process has not stored any.

@@ -116,7 +116,7 @@ pub struct GroupLocations {
 pub struct ParityLocations {
     /// How far the coding of the group has come. Readers use the parity in each stage.
     pub stage: CodingStage,
-    /// The sizes of the members.
+    /// The sizes of the shards.
     pub shape: GroupShape,
     /// The epoch of the parity chunks.
     pub epoch: Epoch,
@@ -163,8 +163,8 @@ impl GroupLocations {
             Vec::from_iter(held.map(|it| Holder { node: it.node, domains: Default::default() }))
         };
         let margin = match self.parity.as_ref().map(|parity| parity.shape.stripe_of(chunk)) {
-            Some((stripe, member)) => {
-                margin(&Vec::from_iter(stripe.members().map(|it| holders(stripe.chunk(it)))), member)
+            Some((stripe, shard)) => {
+                margin(&Vec::from_iter(stripe.shards().map(|it| holders(stripe.chunk(it)))), shard)
             }
             None => margin(&[holders(chunk)], 0),
         };

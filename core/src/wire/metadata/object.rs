@@ -195,7 +195,7 @@ pub struct ObjectSummary {
     pub version: ObjectVersion,
     /// True if the key has no later version.
     pub is_latest: bool,
-    /// The time of the last commit, by any door.
+    /// The time of the last commit, by any interface.
     pub modified: FileTime,
     /// The user who has made that commit.
     pub user: String,

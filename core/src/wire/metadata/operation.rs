@@ -1,6 +1,6 @@
 //! Requests with which operators find out which files lack copies, or depend on a storage node.
 
-use super::{Keeper, KeeperKind, KeeperRole};
+use super::{BlobReference, ReferenceKind, ReferenceRole};
 use crate::format::Added;
 use crate::id::NodeId;
 use crate::limit::REPLICATION_MAX;
@@ -28,11 +28,11 @@ pub struct CountedCopies {
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
-    /// The keepers at risk whose chunks are not in `totals`, because they raise no alarm or no drain waits for them.
+    /// The references at risk whose chunks are not in `totals`, because they raise no alarm or no drain waits for them.
     pub others: Added<2, Vec<FileAtRisk>>,
 }
 
-/// A keeper with chunks that lack live copies or are misplaced.
+/// A reference with chunks that lack live copies or are misplaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileAtRisk {
     /// See [`FileKind::of`].
@@ -43,15 +43,15 @@ pub struct FileAtRisk {
     pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
-    /// The keeper; absent at format level 1.
-    pub found: Added<2, Option<KeeperAtRisk>>,
+    /// The reference; absent at format level 1.
+    pub found: Added<2, Option<ReferenceAtRisk>>,
 }
 
 /// What format level 2 adds to a [`FileAtRisk`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeeperAtRisk {
-    /// The keeper.
-    pub keeper: Keeper,
+pub struct ReferenceAtRisk {
+    /// The reference.
+    pub reference: BlobReference,
     /// One of its groups with a chunk that has no live copy, if there is one.
     pub lost: Option<GroupId>,
     /// True if an administrator has given it up.
@@ -59,10 +59,10 @@ pub struct KeeperAtRisk {
 }
 
 impl FileAtRisk {
-    /// Returns the keeper, if the cluster names it.
+    /// Returns the reference, if the cluster names it.
     #[must_use]
-    pub fn keeper(&self) -> Option<&Keeper> {
-        self.found.as_ref().map(|found| &found.keeper)
+    pub fn reference(&self) -> Option<&BlobReference> {
+        self.found.as_ref().map(|found| &found.reference)
     }
 
     /// Returns true if an administrator has given it up.
@@ -74,11 +74,11 @@ impl FileAtRisk {
 
 impl fmt::Display for FileAtRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.keeper(), self.kind) {
-            (Some(keeper), _) => keeper.fmt(f),
+        match (self.reference(), self.kind) {
+            (Some(reference), _) => reference.fmt(f),
             (None, FileKind::Named) => self.name.fmt(f),
-            (None, FileKind::Upload) => f.pad(&format!("{}{}", self.name, KeeperRole::Upload.suffix())),
-            (None, FileKind::Removed) => f.pad(&format!("{}{}", self.name, KeeperRole::Trash.suffix())),
+            (None, FileKind::Upload) => f.pad(&format!("{}{}", self.name, ReferenceRole::Upload.suffix())),
+            (None, FileKind::Removed) => f.pad(&format!("{}{}", self.name, ReferenceRole::Trash.suffix())),
         }
     }
 }
@@ -107,8 +107,8 @@ pub struct DegradedFile {
     pub copies: u8,
     /// Its chunks that have fewer.
     pub lacking: LackingChunks,
-    /// The keeper; absent at format level 1.
-    pub keeper: Added<2, Option<Keeper>>,
+    /// The reference; absent at format level 1.
+    pub reference: Added<2, Option<BlobReference>>,
 }
 
 /// Numbers of chunks with too few live copies. The index is the number of their live copies.
@@ -147,18 +147,18 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Describes a keeper for format level 1, which has fewer kinds. The name then says what the keeper is, so that nobody takes
+    /// Describes a reference for format level 1, which has fewer kinds. The name then says what the reference is, so that nobody takes
     /// an older version for the current one.
     #[must_use]
-    pub fn of(keeper: &Keeper) -> (FileKind, FileName) {
-        let name = keeper.name.clone();
-        match keeper.role.kind() {
-            KeeperKind::File | KeeperKind::Snapshot => (FileKind::Named, name),
-            KeeperKind::Upload => (FileKind::Upload, name),
-            KeeperKind::Trash | KeeperKind::Displaced => (FileKind::Removed, name),
-            KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Held => {
-                let whole = FileName::new([name.as_bytes(), keeper.role.suffix().as_bytes()].concat());
-                (FileKind::Named, whole.ok().or(keeper.id.inode().map(FileName::of_nameless)).unwrap_or(name))
+    pub fn of(reference: &BlobReference) -> (FileKind, FileName) {
+        let name = reference.name.clone();
+        match reference.role.kind() {
+            ReferenceKind::File | ReferenceKind::Snapshot => (FileKind::Named, name),
+            ReferenceKind::Upload => (FileKind::Upload, name),
+            ReferenceKind::Trash | ReferenceKind::Displaced => (FileKind::Removed, name),
+            ReferenceKind::OlderVersion | ReferenceKind::Part | ReferenceKind::Held => {
+                let whole = FileName::new([name.as_bytes(), reference.role.suffix().as_bytes()].concat());
+                (FileKind::Named, whole.ok().or(reference.id.inode().map(FileName::of_nameless)).unwrap_or(name))
             }
         }
     }

@@ -43,7 +43,7 @@ pub struct Usage {
     pub unnamed: Added<2, Option<UnnamedUsage>>,
 }
 
-/// The stored bytes of the keepers without a name below a directory.
+/// The stored bytes of the references without a name below a directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnnamedUsage {
     /// Those of older versions, parts and held files. Quotas count them as used.

@@ -27,7 +27,7 @@ async fn put_all(store: &ChunkStore) {
 pub async fn tidy(store: &ChunkStore) {
     for _ in 0..3 {
         let stored = store.stored.clone();
-        let _ = store.lanes.flushes.run(move || stored.save_checkpoint()).await;
+        let _ = store.workers.flushes.run(move || stored.save_checkpoint()).await;
     }
 }
 
@@ -140,7 +140,7 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
         store.delete(deleted.collect()).await.unwrap();
         machine.cut_after(cut * 3);
         let mut stuck = StuckSegments::new();
-        while let Ok(true) = compact_next(&store.lanes, &mut stuck).await {}
+        while let Ok(true) = compact_next(&store.workers, &mut stuck).await {}
         tidy(&store).await;
         let reached = !machine.has_power();
         if !reached {
@@ -186,7 +186,7 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
     assert!(store.stored.segments.keeps_holes());
     let mut stuck = StuckSegments::new();
     let segments = async |stuck: &mut StuckSegments| {
-        while compact_next(&store.lanes, stuck).await.unwrap() {}
+        while compact_next(&store.workers, stuck).await.unwrap() {}
         tidy(&store).await;
         machine.disk().list("segments").unwrap()
     };
@@ -281,7 +281,7 @@ async fn space_that_cannot_be_freed_delays_a_deletion_once() {
 }
 
 #[tokio::test]
-async fn chunks_are_deleted_on_a_full_disk_if_the_index_has_room() {
+async fn chunks_are_deleted_on_a_full_disk_if_the_index_has_space() {
     let world = World::production("test");
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;

@@ -251,7 +251,7 @@ impl State {
         self.names.values().map(|inode| self.files[*inode].bytes.len() as u64).sum()
     }
 
-    fn check_room(&self, inode: usize, end: usize) -> io::Result<()> {
+    fn check_space(&self, inode: usize, end: usize) -> io::Result<()> {
         let more = end.saturating_sub(self.files[inode].bytes.len()) as u64;
         if self.used() + more > self.capacity { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -417,9 +417,9 @@ struct MachineFile {
 impl MachineFile {
     fn change(&self, change: FileChange, end: usize) -> io::Result<()> {
         self.machine.change(self.life, |state| {
-            state.check_room(self.inode, end)?;
+            state.check_space(self.inode, end)?;
             if let FileChange::Write(offset, written) = &change {
-                state.defects.mend(self.inode, *offset..offset + written.len());
+                state.defects.fix(self.inode, *offset..offset + written.len());
             }
             let file = &mut state.files[self.inode];
             change.apply(&mut file.bytes);

@@ -33,7 +33,7 @@ async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] 
             world.scope.spawn_request(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
         });
         let stored = store.stored.clone();
-        let _ = store.lanes.flushes.run(move || stored.save_checkpoint()).await;
+        let _ = store.workers.flushes.run(move || stored.save_checkpoint()).await;
         for (number, task) in (first..).zip(tasks) {
             acknowledged[number] = task.await.expect("the task ends").is_ok();
         }

@@ -80,7 +80,7 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
             // Nothing was freed that the disk can read later.
             let readable = machine.duplicate();
             readable.restart();
-            readable.mend_disk();
+            readable.fix_disk();
             readable.lose_index();
             check_all_but(&open(readable.place(&world)).await, None, &what).await;
 
@@ -110,7 +110,7 @@ async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
         tidy(&store).await;
         drop(store);
         machine.restart();
-        machine.mend_disk();
+        machine.fix_disk();
         machine.lose_index();
         let store = open(machine.place(&world)).await;
         assert!(get(&store, chunk(2), Epoch(1)).await == Ok(content(2, SIZES[2])), "it is lost: {at}");
@@ -170,7 +170,7 @@ async fn a_store_opens_with_either_copy_of_its_identity() {
         assert_eq!(error, StoreError::IdentityUnreadable);
         assert!(error.to_string().contains("the file STORE at byte 0"), "{error}");
         machine.restart();
-        machine.mend_disk();
+        machine.fix_disk();
         assert_eq!(open(machine.place(&world)).await.id(), id);
     }
 }
@@ -196,7 +196,7 @@ async fn a_disk_that_is_away_ends_the_start_and_costs_nothing() {
             assert!(error.to_string().contains(place), "{error}");
             assert!(segment(&machine) == segment(&before));
             machine.restart();
-            machine.mend_disk();
+            machine.fix_disk();
             let store = open(machine.place(&world)).await;
             check_all_but(&store, None, "a disk that was away").await;
             assert_eq!(take_reports(&store), []);

@@ -117,7 +117,7 @@ async fn writes_that_wait_for_the_disk_share_one_flush() {
     let before = site.syncs();
     let mut waiting = Vec::new();
     let (release, held) = std::sync::mpsc::channel::<()>();
-    log.0.lane.post(move || held.recv().is_ok(), |_| ());
+    log.0.worker.post(move || held.recv().is_ok(), |_| ());
     for index in 1..=64 {
         waiting.push(begin_append(&mut log, index..=index).await);
     }

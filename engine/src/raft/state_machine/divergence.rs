@@ -34,7 +34,7 @@ impl StateMachine {
     pub(in crate::raft) async fn mark_diverged(&self) -> io::Result<()> {
         self.set_diverged(true);
         let disk = self.0.disk.clone();
-        self.0.lane.run(move || disk.open(MARKER, true).and_then(|_| disk.sync_directory(DIRECTORY))).await?
+        self.0.worker.run(move || disk.open(MARKER, true).and_then(|_| disk.sync_directory(DIRECTORY))).await?
     }
 
     /// Records that the state can be used again. Blocks the thread.
@@ -50,7 +50,7 @@ impl StateMachine {
     /// Replaces a diverged state by a snapshot, unless the current snapshot is newer.
     pub(in crate::raft) async fn go_back_to(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let machine = self.clone();
-        let installing = self.0.lane.run(move || {
+        let installing = self.0.worker.run(move || {
             let own = machine.0.snapshot.lock().as_ref().and_then(|own| own.position.last);
             if machine.has_diverged() && own <= snapshot.position()?.last { machine.install(&snapshot) } else { Ok(()) }
         });

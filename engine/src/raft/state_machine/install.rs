@@ -47,9 +47,9 @@ impl StateMachine {
         stores: Arc<dyn KeyValueStores>,
         levels: LevelRange,
     ) -> io::Result<StateMachine> {
-        let lane = scope.lane(TaskName::RaftApply);
-        let (scope, own_lane) = (scope.clone(), lane.clone());
-        let opening = lane.run(move || -> io::Result<StateMachine> {
+        let worker = scope.worker(TaskName::RaftApply);
+        let (scope, own_worker) = (scope.clone(), worker.clone());
+        let opening = worker.run(move || -> io::Result<StateMachine> {
             let level = Arc::new(DirectoryLevel::open(disk.clone(), levels)?);
             open_directory(&*disk)?;
             for name in disk.list(DIRECTORY)? {
@@ -78,7 +78,7 @@ impl StateMachine {
             let (state, has_diverged) = (Some(Arc::new(state)), divergence::is_marked(&*disk)?.into());
             Ok(StateMachine(Arc::new(Shared {
                 scope,
-                lane: own_lane,
+                worker: own_worker,
                 disk,
                 stores,
                 level,

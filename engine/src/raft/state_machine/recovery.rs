@@ -18,7 +18,7 @@ impl StateMachine {
     /// Replaces the state by a snapshot of another node.
     pub(in crate::raft) async fn restore(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let machine = self.clone();
-        self.0.lane.run(move || machine.install(&snapshot)).await?
+        self.0.worker.run(move || machine.install(&snapshot)).await?
     }
 
     /// Applies log entries. Skips those that the state already has.
@@ -38,7 +38,7 @@ impl StateMachine {
     /// Returns the position of the state in the log.
     pub(in crate::raft) async fn position(&self) -> io::Result<StatePosition> {
         let state = self.current()?;
-        let reading = self.0.lane.run(move || store::position(&*state.store)).await?;
+        let reading = self.0.worker.run(move || store::position(&*state.store)).await?;
         Ok(reading.map_err(io::Error::other)?.unwrap_or_default())
     }
 
@@ -55,7 +55,7 @@ impl StateMachine {
     ) -> io::Result<()> {
         let members = StoredMembership::new(Some(entry), members);
         let (state, machine) = (self.current()?, self.clone());
-        let changing = self.0.lane.run(move || -> io::Result<()> {
+        let changing = self.0.worker.run(move || -> io::Result<()> {
             let store = &*state.store;
             let begun = recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
             let own = [

@@ -77,7 +77,7 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
         let mut state = InodeState { writers: 1, ..created(false) };
         state.handle_lost(cause, Instant::now());
-        assert_eq!((state.life.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
+        assert_eq!((state.lifecycle.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
     }
 }
 

@@ -63,7 +63,7 @@ fn metadata_settings(cluster: &TestCluster, node: u64, listen: SocketAddr) -> No
     NodeSettings { listen, ..cluster.settings(role, node) }
 }
 
-/// Tests promise A120 (`docs/PROMISES.md`).
+/// Tests promise A120 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery() {
     let mut cluster = TestCluster::new();
@@ -134,7 +134,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     metadata.stop().await;
 }
 
-/// Tests promises A121 and A123 (`docs/PROMISES.md`).
+/// Tests promises A121 and A123 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() {
     let (cluster, metadata, mut storage, client) = TestCluster::serving().await;
@@ -179,7 +179,7 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
     }
 }
 
-/// Tests promise A121 (`docs/PROMISES.md`).
+/// Tests promise A121 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_node_that_was_away() {
     let cluster = TestCluster::new();

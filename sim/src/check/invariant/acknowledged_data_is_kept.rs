@@ -1,6 +1,6 @@
 //! Acknowledged data is not lost.
 //!
-//! The fault model (`docs/PROMISES.md`) allows any crashes, power cuts, pauses and partitions. It also allows the
+//! The fault model (`docs/GUARANTEES.md`) allows any crashes, power cuts, pauses and partitions. It also allows the
 //! permanent loss of W − 1 of the stores that hold a chunk, where W is the write quorum. So each chunk of an
 //! acknowledged file must have at least W undamaged copies on all durable disks together, minus one for each store on
 //! which the simulator destroyed the copy. Copies that the metadata does not list count too, because they can be found.

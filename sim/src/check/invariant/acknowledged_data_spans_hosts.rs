@@ -1,6 +1,6 @@
 //! Acknowledged data survives the loss of a host.
 //!
-//! An acknowledgement promises copies on W hosts, or on all hosts if there are fewer (W is the write quorum). Deleting
+//! An acknowledgement guarantees copies on W hosts, or on all hosts if there are fewer (W is the write quorum). Deleting
 //! surplus copies and moving copies must keep that. So the durable copies of each chunk of an acknowledged file, together
 //! with those that the simulator destroyed, are on that many hosts at every moment.
 //!

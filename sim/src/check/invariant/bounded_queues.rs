@@ -1,7 +1,7 @@
 //! The amount of work that a node has at one time is bounded.
 //!
 //! Every queue, retry and batch has a limit in `core/src/limit.rs`. Their sum shows in two numbers: the tasks of a
-//! node, and the jobs that wait for its lanes (serial workers for blocking calls). The bounds here follow from those
+//! node, and the jobs that wait for its workers (serial workers for blocking calls). The bounds here follow from those
 //! limits. They are far above normal operation and far below what a leak reaches.
 
 use super::{Evidence, Invariant};
@@ -17,7 +17,7 @@ pub struct NodeLoad {
     /// Number of nodes and users that may have connections with this node.
     pub peers: u64,
     pub tasks: u64,
-    /// Number of jobs that wait for the node's lanes, which are serial workers for blocking calls.
+    /// Number of jobs that wait for the node's workers, which are serial workers for blocking calls.
     pub queued_jobs: u64,
 }
 

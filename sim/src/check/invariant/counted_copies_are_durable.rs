@@ -1,6 +1,6 @@
 //! Every copy that the metadata lists is undamaged on the durable disk of its node.
 //!
-//! An acknowledgement promises W copies on stable storage (W is the write quorum), so nodes report only durable copies.
+//! An acknowledgement guarantees W copies on stable storage (W is the write quorum), so nodes report only durable copies.
 //! Reads and repair rely on that. The check does not wait for a power cut: a copy that would not survive one must not
 //! be listed.
 //!

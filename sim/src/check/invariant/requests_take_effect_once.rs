@@ -16,7 +16,7 @@ use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord};
 use dfs_core::name::NameBytes;
 use dfs_core::time::{ClusterTime, FileTime};
-use dfs_core::wire::metadata::{Committed, KeeperFate, ListEntry, MovedName, RemovalReason};
+use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, ReferenceFate, RemovalReason};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,7 @@ impl NewReplies {
                 self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
             }
             Outcome::DeleteObjects(results) => self.deletions.extend(results.iter().flatten().map(|_| (at, None))),
-            Outcome::GiveUpKeeper(given_up) if given_up.fate == KeeperFate::Deleted => {
+            Outcome::AbandonReference(given_up) if given_up.fate == ReferenceFate::Deleted => {
                 self.deletions.push((at, Some(given_up.place.inode)));
             }
             Outcome::CompleteMultipart(_) => self.completions.push(at),

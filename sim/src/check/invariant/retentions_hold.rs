@@ -1,6 +1,6 @@
 //! A version with a retention in compliance mode stays as it is until that ends.
 //!
-//! The check uses only cluster time, which no wrong clock can advance. It sees every door, also those that no simulated user knows.
+//! The check uses only cluster time, which no wrong clock can advance. It sees every interface, also those that no simulated user knows.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;

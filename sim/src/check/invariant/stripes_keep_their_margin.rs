@@ -43,23 +43,22 @@ pub fn check_stripes(
             Some(BTreeSet::from_iter(view.storage.keys().copied().filter(|node| counts(*node, &key, has_whole(node)))))
         };
         for stripe in (0..group.known().count().div_ceil(4)).filter(|_| record.length().is_some()) {
-            let data = Vec::from_iter((0..4).filter_map(|member| holders(16 * index.0 + 4 * stripe + member)));
-            let parity =
-                (0..2).map(|member| holders((1 << 31) + 16 * index.0 + 2 * stripe + member).unwrap_or_default());
-            let members = Vec::from_iter(data.iter().cloned().chain(parity));
+            let data = Vec::from_iter((0..4).filter_map(|shard| holders(16 * index.0 + 4 * stripe + shard)));
+            let parity = (0..2).map(|shard| holders((1 << 31) + 16 * index.0 + 2 * stripe + shard).unwrap_or_default());
+            let shards = Vec::from_iter(data.iter().cloned().chain(parity));
             let has_copies = |holders: &BTreeSet<NodeId>| {
                 coding.stage != CodingStage::Coded && holders.len() >= record.copies().min(2).into()
             };
             let loses_data = |failed: &&BTreeSet<NodeId>| {
                 data.iter().any(|holders| holders.is_subset(failed) && !has_copies(holders))
-                    && members.iter().filter(|holders| holders.is_subset(failed)).count() > 2
+                    && shards.iter().filter(|holders| holders.is_subset(failed)).count() > 2
             };
             // Fail only one host unless the group is fully coded: while its copies are restored, the first may go to less suitable disks.
             let failures = failures(state, if coding.stage == CodingStage::Coded { hosts } else { 1 });
             if let Some(failed) = failures.iter().find(loses_data) {
                 let stage = coding.stage.word();
                 return Err(format!(
-                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {members:?}, and is lost with {failed:?}"
+                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {shards:?}, and is lost with {failed:?}"
                 ));
             }
             facts += 1;

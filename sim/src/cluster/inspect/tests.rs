@@ -274,7 +274,7 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     acknowledged.push(AcknowledgedFile { blob: Some(BlobNumber(99)), ..acknowledged[0].clone() });
     let truth = GroundTruth { acknowledged: &acknowledged, ..nothing };
     let failure = invariants.check(&nodes(&cluster), InspectionDepth::Changes, truth, &tally).unwrap_err();
-    assert_eq!(failure.promise, kept, "metadata does not know the file: {failure}");
+    assert_eq!(failure.guarantee, kept, "metadata does not know the file: {failure}");
     acknowledged.pop();
 
     // A blackout must not violate anything.
@@ -309,7 +309,7 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     let before = whole_records(&emptied[place].disk.durable()).unwrap();
     emptied[place].disk = SimDisk::new(Seed::new(0));
     let failure = invariants.check(&emptied, InspectionDepth::Changes, truth, &tally).unwrap_err();
-    assert_eq!(failure.promise, "counted-copies-are-durable", "{failure}");
+    assert_eq!(failure.guarantee, "counted-copies-are-durable", "{failure}");
     let mut destroyed = DestroyedCopies::default();
     assert!(destroyed.record(emptied[place].name.id, &before, &WholeRecords::new()) > 0);
     let truth = GroundTruth { destroyed: &destroyed, ..truth };

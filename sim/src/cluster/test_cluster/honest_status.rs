@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Name of the promise that `status` is not healthy while the cluster has a defect that it can know.
+/// Name of the guarantee that `status` is not healthy while the cluster has a defect that it can know.
 pub const STATUS_IS_HONEST: &str = "status-is-honest";
 
 /// Time for which a defect must have lasted before the leader is asked, and between two requests.

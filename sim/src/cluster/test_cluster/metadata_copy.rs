@@ -13,7 +13,7 @@ use dfs_engine::raft::inspect::{self, StoredLog};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Name of the promise that one of two processes with the same Raft log gives it up.
+/// Name of the guarantee that one of two processes with the same Raft log gives it up.
 pub const ONE_PROCESS_PER_LOG: &str = "one-process-per-log";
 
 const SNAPSHOT_FILE: &str = "raft/snapshot";

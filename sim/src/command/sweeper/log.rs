@@ -90,7 +90,7 @@ mod tests {
     fn incomplete_lines_and_other_builds_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
-        let spec = |seed| RunSpec { scenario: "life".to_owned(), seed, hours: None };
+        let spec = |seed| RunSpec { scenario: "random".to_owned(), seed, hours: None };
         let entry = |seed| SweepEntry { summary: RunSummary::empty(spec(seed)), repetition: Some(SecondRun::Same) };
         let mut log = SweepLog::open(&path).unwrap();
         log.append(&entry(1)).unwrap();

@@ -146,7 +146,7 @@ mod tests {
     use crate::command::sweeper::SecondRun;
 
     fn entry(seed: u64, failure: Option<&str>) -> SweepEntry {
-        let spec = RunSpec { scenario: "life".to_owned(), seed, hours: None };
+        let spec = RunSpec { scenario: "random".to_owned(), seed, hours: None };
         let failure = failure.map(|kind| {
             let failure = FailureSummary::new(&Failure::crash("a promise", "was broken"), &spec, "b");
             FailureSummary { kind: kind.to_owned(), ..failure }

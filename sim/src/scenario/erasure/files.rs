@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Name of the promise that files can be read while the cluster has lost no more than it survives, and never have wrong bytes.
+/// Name of the guarantee that files can be read while the cluster has lost no more than it survives, and never have wrong bytes.
 const READS: &str = "coded-files-are-readable";
-/// Name of the promise that stored parity is what the formula says.
+/// Name of the guarantee that stored parity is what the formula says.
 const HAS_FORMULA: &str = "parity-equals-formula";
 
 /// The bucket that keeps older versions.

@@ -1,6 +1,6 @@
 //! The operations on an erasure-coded cluster between two periods, and the checks after them.
 
-use super::{CodedLife, SETTLES};
+use super::{ErasureRun, SETTLES};
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::operator::{read_backup, replace_metadata};
@@ -13,10 +13,10 @@ use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Name of the promise that `status`, `fsck` and `verify` judge a stripe by its margin.
+/// Name of the guarantee that `status`, `fsck` and `verify` judge a stripe by its margin.
 const IS_HONEST: &str = "stripes-are-judged-by-margin";
-/// Name of the promise that a cluster that has lost a host rebuilds its members on the others.
-const GETS_STAND_INS: &str = "lost-hosts-get-stand-ins";
+/// Name of the guarantee that a cluster that has lost a host rebuilds its shards on the others.
+const GETS_TEMPORARY_REPLICAS: &str = "lost-hosts-get-stand-ins";
 
 /// What can happen between two periods. Each entry is equally likely.
 const OPERATIONS: [&str; 13] = [
@@ -35,7 +35,7 @@ const OPERATIONS: [&str; 13] = [
     "recovery",
 ];
 
-impl CodedLife {
+impl ErasureRun {
     /// Runs one random operation.
     pub(super) async fn operate(&mut self) -> Verdict {
         let what = OPERATIONS[self.random.index(OPERATIONS.len())];
@@ -50,7 +50,7 @@ impl CodedLife {
             "copies" => self.change_copies().await,
             "outage" => Box::pin(self.survive_outage()).await,
             "destroy" => Box::pin(self.destroy_disks()).await,
-            "rot" => Box::pin(self.damage_members()).await,
+            "rot" => Box::pin(self.damage_shards()).await,
             "drain" => Box::pin(self.drain()).await,
             "lost-host" => Box::pin(self.lose_host()).await,
             _ => Box::pin(self.recover()).await,
@@ -76,7 +76,7 @@ impl CodedLife {
         let place = self.files.0.iter().position(|file| file.has_name).ok_or("no file has a name")?;
         let mut old = self.files.0.remove(place);
         let (name, text) = (old.info.name.clone(), old.info.name.to_string());
-        let keeper = match text.strip_prefix("files/") {
+        let reference = match text.strip_prefix("files/") {
             None => Some("kept-as-version"),
             Some(last) if self.random.chance(500_000) => {
                 client.snapshots(FileName::new("files").ok()).create(last).await?;
@@ -86,8 +86,8 @@ impl CodedLife {
             Some(_) => None,
         };
         client.tree().delete(name, None).await?;
-        if let Some(keeper) = keeper {
-            self.shared.tally.operation(keeper, "done");
+        if let Some(reference) = reference {
+            self.shared.tally.operation(reference, "done");
             old.has_name = false;
             self.files.0.push(old);
         }
@@ -151,7 +151,7 @@ impl CodedLife {
         self.cluster.until_whole(&self.users[0]).await.map(drop)
     }
 
-    /// Replaces disks by empty ones. Repair must rebuild the stripe members that were on them.
+    /// Replaces disks by empty ones. Repair must rebuild the stripe shards that were on them.
     async fn destroy_disks(&mut self) -> Verdict {
         self.settle().await?;
         let lost = self.choose_losses();
@@ -164,7 +164,7 @@ impl CodedLife {
     }
 
     /// Damages two chunks of a file. `verify` must find them, which triggers their repair, and must report no chunk as lost.
-    async fn damage_members(&mut self) -> Verdict {
+    async fn damage_shards(&mut self) -> Verdict {
         self.settle().await?;
         let blob = self.files.0[self.random.index(self.files.0.len())].info.blob.ok_or("a file has several blobs")?;
         let chunks = self
@@ -221,7 +221,7 @@ impl CodedLife {
         Ok(self.client().admin().set_node_mode(node.id, NodeMode::Active).await?)
     }
 
-    /// Keeps a host down until repair has rebuilt its stripe members, as stand-ins if necessary. Then the files must survive one more lost disk.
+    /// Keeps a host down until repair has rebuilt its stripe shards, as stand-ins if necessary. Then the files must survive one more lost disk.
     async fn lose_host(&mut self) -> Verdict {
         self.settle().await?;
         let host = self.random.index(self.hosts.len());
@@ -231,12 +231,14 @@ impl CodedLife {
         self.inject_all(FaultKind::PowerCut, &lost).await?;
         self.watch(Duration::from_secs(75)).await?;
         let status = self.client().admin().status().await?;
-        self.shared.tally.checked(GETS_STAND_INS, 1);
+        self.shared.tally.checked(GETS_TEMPORARY_REPLICAS, 1);
         let has_coded = status.coding.is_some_and(|totals| totals.coded_bytes > 0);
         if status.has(ProblemKind::ChunksWithLastCopy)
             || has_coded && self.hosts.len() == 3 && status.repair.chunks_below == 0
         {
-            return Err(Failure::liveness(GETS_STAND_INS, format!("without {lost:?}: {:?}", status.repair)).into());
+            return Err(
+                Failure::liveness(GETS_TEMPORARY_REPLICAS, format!("without {lost:?}: {:?}", status.repair)).into()
+            );
         }
         self.inject_all(FaultKind::PowerCut, &[further]).await?;
         self.read_afresh().await?;

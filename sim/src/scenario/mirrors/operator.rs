@@ -2,7 +2,7 @@
 
 use super::site::{self, Direction, ROOT, Site};
 use super::tree::{self, Contents};
-use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorLife, SHOWS_FAULTS, run_round, serve, write_once};
+use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorRun, SHOWS_FAULTS, run_round, serve, write_once};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::operator::{read_backup, replace_metadata};
 use crate::workload::checked_user::CheckedUser;
@@ -19,7 +19,7 @@ use dfs_core::wire::metadata::{
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Name of the promise that a site takes no writes after a demotion or a recovery.
+/// Name of the guarantee that a site takes no writes after a demotion or a recovery.
 const ONE_SITE_WRITES: &str = "one-site-writes";
 /// What can happen between two periods. Each entry is equally likely.
 const OPERATIONS: [&str; 10] = [
@@ -35,7 +35,7 @@ const OPERATIONS: [&str; 10] = [
     "verify",
 ];
 
-impl MirrorLife<'_> {
+impl MirrorRun<'_> {
     /// Runs one random operation. The mirror service is not running when it begins.
     pub(super) async fn operate(&mut self) -> Verdict {
         let what = OPERATIONS[self.random.index(OPERATIONS.len())];

@@ -1,7 +1,7 @@
 //! Makes the runner of a mirror panic, at any point of a round.
 
 use super::site::{self, Direction, Site};
-use super::{CATCH_UP_WITHIN, CATCHES_UP, MirrorLife, SHOWS_FAULTS, serve, write_once};
+use super::{CATCH_UP_WITHIN, CATCHES_UP, MirrorRun, SHOWS_FAULTS, serve, write_once};
 use crate::check::verdict::{Failure, Verdict};
 use dfs_core::limit::MIRROR_SILENCE_MS;
 use dfs_core::task::TaskName;
@@ -21,10 +21,10 @@ const CHANGES: usize = 10;
 /// The maximum number of steps that the runner takes before it panics.
 const STEPS_MAX: u64 = 60;
 
-impl MirrorLife<'_> {
+impl MirrorRun<'_> {
     /// Checks that `status` shows a panic, and that the same process then catches up.
     pub(super) async fn survive_panics(&mut self) -> Verdict {
-        let MirrorLife { direction, clusters: [cluster, _], random, journal, limits, link, .. } = self;
+        let MirrorRun { direction, clusters: [cluster, _], random, journal, limits, link, .. } = self;
         let Direction { source, target, .. } = *direction;
         let scope = &direction.service_world().scope;
 

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Name of the promise that distance does not slow a mirror down.
+/// Name of the guarantee that distance does not slow a mirror down.
 const IS_FAST: &str = "mirrors-are-fast";
 const MIB_PER_SECOND_MIN: f64 = 100.0;
 const FILES_PER_SECOND_MIN: f64 = 500.0;

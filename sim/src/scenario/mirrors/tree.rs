@@ -66,13 +66,13 @@ impl Contents {
     }
 
     /// Fails with the first name that differs.
-    pub fn require(&self, expected: &Contents, promise: &'static str) -> Result<(), Failure> {
+    pub fn require(&self, expected: &Contents, guarantee: &'static str) -> Result<(), Failure> {
         let Some(name) = self.0.keys().chain(expected.0.keys()).find(|name| self.0.get(*name) != expected.0.get(*name))
         else {
             return Ok(());
         };
         Err(Failure::correctness(
-            promise,
+            guarantee,
             format!("/{name} is {:?} instead of {:?}", self.0.get(name), expected.0.get(name)),
         ))
     }

@@ -69,11 +69,11 @@ impl Stage<'_> {
     /// Undoes [`Stage::lose_replies`] for these nodes.
     pub async fn deliver_replies(&self, nodes: Nodes) {
         let user = self.user.user.address();
-        let mend = async |cluster: &mut TestCluster, node| {
-            cluster.network.mend(cluster.machine(node)?.address(), user);
+        let fix = async |cluster: &mut TestCluster, node| {
+            cluster.network.fix(cluster.machine(node)?.address(), user);
             Ok(())
         };
-        self.change("deliver replies of", nodes, mend).await;
+        self.change("deliver replies of", nodes, fix).await;
     }
 
     /// Undoes all faults of these nodes, and starts those that are not running.
@@ -163,7 +163,7 @@ impl Stage<'_> {
     }
 
     /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.
-    pub async fn leave_room(&self, nodes: Nodes, bytes: u64) {
+    pub async fn leave_space(&self, nodes: Nodes, bytes: u64) {
         sleep(SPARE_FILE_DELAY).await;
         let shrink = async |cluster: &mut TestCluster, node| {
             cluster.machine(node)?.disk().leave_free(RESERVE_BYTES + bytes);

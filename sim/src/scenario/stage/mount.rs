@@ -1,7 +1,7 @@
 //! Steps of programs that use two mounts and the plain client on one tree.
 
 use super::{Stage, require};
-use crate::workload::mount::{Call, Descriptor, Door, Program, Reply, SharedTree, change_one_file};
+use crate::workload::mount::{Call, Descriptor, Interface, Program, Reply, SharedTree, change_one_file};
 use dfs_client::{FileName, InodeId};
 use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, Versioning};
 use dfs_mount::{AttributeRequest, Errno};
@@ -13,15 +13,21 @@ impl<'s> Stage<'s> {
     }
 
     /// Makes calls one after the other. The model must explain their results.
-    pub async fn call(&self, tree: &mut SharedTree<'s>, door: Door, calls: impl IntoIterator<Item = Call>) {
+    pub async fn call(&self, tree: &mut SharedTree<'s>, interface: Interface, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
-            self.step(format!("{door:?}: {call}"), tree.call(door, call)).await;
+            self.step(format!("{interface:?}: {call}"), tree.call(interface, call)).await;
         }
     }
 
     /// Makes a call that must have this result, and that leaves the model as it is.
-    pub async fn call_aside(&self, tree: &mut SharedTree<'s>, door: Door, call: Call, expected: Result<Reply, Errno>) {
-        self.step(format!("{door:?}: {call}"), tree.call_aside(door, call, expected)).await;
+    pub async fn call_aside(
+        &self,
+        tree: &mut SharedTree<'s>,
+        interface: Interface,
+        call: Call,
+        expected: Result<Reply, Errno>,
+    ) {
+        self.step(format!("{interface:?}: {call}"), tree.call_aside(interface, call, expected)).await;
     }
 
     /// Makes this many random calls.
@@ -108,7 +114,7 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{name} has the mode {mode:o}"), check).await;
     }
 
-    /// Reads the whole tree through every door, and unmounts it.
+    /// Reads the whole tree through every interface, and unmounts it.
     pub async fn unmount(&self, tree: SharedTree<'s>) {
         self.step("read everything, and unmount", tree.finish()).await;
     }

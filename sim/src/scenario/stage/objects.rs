@@ -3,13 +3,13 @@
 use super::{Nodes, Stage, require};
 use crate::check::verdict::Verdict;
 use crate::cluster::fault::FaultKind;
-use crate::workload::matrix::{self, Place, SimulatedDoors};
+use crate::workload::matrix::{self, Place, SimulatedInterfaces};
 use crate::workload::objects::ObjectUsers;
 use crate::workload::work_gate::WorkGate;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// S3 users hardly pause in a story, because an idle cluster costs time too.
+/// S3 users hardly pause in a scenario, because an idle cluster costs time too.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The time in which a new leader has made a pass of the lifecycle.
@@ -39,8 +39,8 @@ impl<'s> Stage<'s> {
         for place in Place::ALL {
             let mut random = self.cluster().fork_random();
             let run = async {
-                let mut doors = SimulatedDoors::new(admin, &gateway, place).await?;
-                let outcome = matrix::run(&mut doors, place, rounds, |count| random.index(count)).await;
+                let mut interfaces = SimulatedInterfaces::new(admin, &gateway, place).await?;
+                let outcome = matrix::run(&mut interfaces, place, rounds, |count| random.index(count)).await;
                 require(outcome.is_ok(), || outcome.unwrap_err())
             };
             self.step(format_args!("all doors agree in {}", place.directory()), admin.process().run(Box::pin(run)))

@@ -24,7 +24,7 @@ const TRIES_MAX: usize = 20;
 /// The result of an operation. Several tasks can wait for it.
 pub(super) type PendingResult<'s> = Shared<LocalBoxFuture<'s, Result<OperationResult, Failure>>>;
 
-/// An operation of a simulated user in a story (a scripted test). Awaiting it is a step of the story, which fails
+/// An operation of a simulated user in a scenario (a scripted test). Awaiting it is a step of the scenario, which fails
 /// unless the operation succeeds.
 #[derive(Clone)]
 #[must_use]
@@ -35,14 +35,14 @@ pub struct UserOperation<'s> {
 }
 
 impl<'s> UserOperation<'s> {
-    /// Starts the operation in the background. The story ends only after the operation, even if nothing awaits it.
+    /// Starts the operation in the background. The scenario ends only after the operation, even if nothing awaits it.
     pub fn spawn(self) -> UserOperation<'s> {
         self.stage.user.shared.trace.record("step", format_args!("{}, in the background", self.sentence));
         self.stage.background.borrow_mut().push(self.result.clone());
         self
     }
 
-    /// Limits the time that the story waits for the operation. If the operation takes longer, the step fails.
+    /// Limits the time that the scenario waits for the operation. If the operation takes longer, the step fails.
     pub fn within(self, limit: Duration) -> UserOperation<'s> {
         UserOperation { stage: self.stage.within(limit), ..self }
     }
@@ -86,7 +86,7 @@ impl<'s> Stage<'s> {
     }
 
     /// Uploads a file of `bytes` bytes. Retries for an hour while storage nodes have too little space.
-    pub fn upload_when_there_is_room(&self, name: &str, bytes: u64) -> UserOperation<'s> {
+    pub fn upload_when_there_is_space(&self, name: &str, bytes: u64) -> UserOperation<'s> {
         self.operation("upload with retries", name, async move |user, name| {
             let mut ended = user.upload(&name, bytes, UploadMode::Plain).await?;
             for _ in 0..60 {

@@ -6,7 +6,7 @@ use crate::workload::work_gate::WorkGate;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Tenants hardly pause in a story, because an idle cluster costs time too.
+/// Tenants hardly pause in a scenario, because an idle cluster costs time too.
 const PACE: Pace = Pace { pause: Duration::from_millis(10), rare_ppm: 0 };
 
 impl<'s> Stage<'s> {

@@ -1,4 +1,4 @@
-//! One model of files for all doors (client, mount and S3) and all kinds of places, and a run of random operations against it.
+//! One model of files for all interfaces (client, mount and S3) and all kinds of places, and a run of random operations against it.
 //!
 //! The tests with real processes include this file too, so it uses only the standard library. `docs/FILES.md` has its rules.
 
@@ -19,7 +19,7 @@ const NAMES: [&str; 2] = ["a", "b"];
 const STEPS_PER_SNAPSHOT: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum Interface {
     Client,
     /// A shared mount, used by root.
     Mount,
@@ -33,7 +33,7 @@ pub enum Place {
     Bucket,
     /// A bucket that gets snapshots. One of them is restored at the end.
     Snapshots,
-    /// A bucket that is the source of a mirror. The target must show the same files through each door, and refuse every change.
+    /// A bucket that is the source of a mirror. The target must show the same files through each interface, and refuse every change.
     Mirrored,
     Versioned,
     /// Each new version gets a retention.
@@ -51,7 +51,7 @@ impl Place {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A mount empties the file and writes it, or creates it with the mode 0644. The other doors specify no mode and no owner.
+    /// A mount empties the file and writes it, or creates it with the mode 0644. The other interfaces specify no mode and no owner.
     Store,
     Append,
     /// Moves the file to the name `other`, and replaces any file there. `Copy` replaces it too.
@@ -66,29 +66,29 @@ pub enum Kind {
     Undelete,
 }
 
-/// What each door can do, with the words of the manual.
-pub const CELLS: [(Door, Kind, &str); 15] = [
-    (Door::Client, Kind::Store, "`put --overwrite`"),
-    (Door::Client, Kind::Append, "`append`"),
-    (Door::Client, Kind::Rename, "`mv`"),
-    (Door::Client, Kind::Copy, "`cp`"),
-    (Door::Client, Kind::Delete, "`rm`"),
-    (Door::Client, Kind::Undelete, "`undelete`"),
-    (Door::Mount, Kind::Store, "`>`"),
-    (Door::Mount, Kind::Append, "`>>`"),
-    (Door::Mount, Kind::Rename, "rename(2)"),
-    (Door::Mount, Kind::Chmod, "`chmod`"),
-    (Door::Mount, Kind::Chown, "`chown`"),
-    (Door::Mount, Kind::SetAcl, "`setfacl`"),
-    (Door::Mount, Kind::Delete, "`rm`"),
-    (Door::S3, Kind::Store, "PUT"),
-    (Door::S3, Kind::Delete, "DELETE"),
+/// What each interface can do, with the words of the manual.
+pub const CELLS: [(Interface, Kind, &str); 15] = [
+    (Interface::Client, Kind::Store, "`put --overwrite`"),
+    (Interface::Client, Kind::Append, "`append`"),
+    (Interface::Client, Kind::Rename, "`mv`"),
+    (Interface::Client, Kind::Copy, "`cp`"),
+    (Interface::Client, Kind::Delete, "`rm`"),
+    (Interface::Client, Kind::Undelete, "`undelete`"),
+    (Interface::Mount, Kind::Store, "`>`"),
+    (Interface::Mount, Kind::Append, "`>>`"),
+    (Interface::Mount, Kind::Rename, "rename(2)"),
+    (Interface::Mount, Kind::Chmod, "`chmod`"),
+    (Interface::Mount, Kind::Chown, "`chown`"),
+    (Interface::Mount, Kind::SetAcl, "`setfacl`"),
+    (Interface::Mount, Kind::Delete, "`rm`"),
+    (Interface::S3, Kind::Store, "PUT"),
+    (Interface::S3, Kind::Delete, "DELETE"),
 ];
 
-/// Returns the reason if a door refuses this kind of operation in this place by design.
-pub fn refusal(place: Place, door: Door, kind: Kind) -> Option<&'static str> {
-    match (door, kind) {
-        (Door::S3, _) if place < Place::Bucket => Some("no bucket"),
+/// Returns the reason if an interface refuses this kind of operation in this place by design.
+pub fn refusal(place: Place, interface: Interface, kind: Kind) -> Option<&'static str> {
+    match (interface, kind) {
+        (Interface::S3, _) if place < Place::Bucket => Some("no bucket"),
         (_, Kind::Append) if place >= Place::Versioned => Some("a version never changes"),
         (_, Kind::Rename) if place >= Place::Versioned => Some("copy and delete"),
         _ => None,
@@ -97,7 +97,7 @@ pub fn refusal(place: Place, door: Door, kind: Kind) -> Option<&'static str> {
 
 #[derive(Clone, Debug)]
 pub struct Operation {
-    pub door: Door,
+    pub interface: Interface,
     pub kind: Kind,
     pub name: &'static str,
     pub other: &'static str,
@@ -118,14 +118,14 @@ pub struct Facts {
 }
 
 /// Access to one place through the client, a mount and S3.
-pub trait Doors {
+pub trait Interfaces {
     async fn perform(&mut self, operation: &Operation) -> Result<(), String>;
-    async fn look(&mut self, door: Door, name: &str) -> Result<Option<Facts>, String>;
+    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String>;
     /// Returns the bytes of the files, and those of older versions.
     async fn usage(&mut self) -> Result<(u64, u64), String>;
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String>;
-    /// Runs a round of the mirror, and returns the doors to its target.
+    /// Runs a round of the mirror, and returns the interfaces to its target.
     async fn mirror(&mut self) -> Result<&mut Self, String>;
 }
 
@@ -141,10 +141,10 @@ struct Model {
 impl Model {
     /// Returns false if the operation must fail, and then changes nothing.
     fn apply(&mut self, place: Place, operation: &Operation) -> bool {
-        let &Operation { door, kind, name, other, ref bytes, mode, owner } = operation;
+        let &Operation { interface, kind, name, other, ref bytes, mode, owner } = operation;
         let (old, has_versions) = (self.files.get(name).cloned(), place >= Place::Versioned);
         match (kind, old) {
-            _ if refusal(place, door, kind).is_some() => return false,
+            _ if refusal(place, interface, kind).is_some() => return false,
             (Kind::Undelete, old) => {
                 let trash = self.trash.entry(name).or_default();
                 let Some((facts, stays)) = trash.last().cloned() else { return false };
@@ -157,15 +157,15 @@ impl Model {
                 self.replace(name, Some(facts), false);
             }
             (Kind::Store, old) => {
-                let is_same_inode = door == Door::Mount && !has_versions;
-                let mut facts = old.unwrap_or(match door {
-                    Door::Mount => Facts { mode: 0o644, ..Facts::default() },
-                    Door::Client | Door::S3 => {
+                let is_same_inode = interface == Interface::Mount && !has_versions;
+                let mut facts = old.unwrap_or(match interface {
+                    Interface::Mount => Facts { mode: 0o644, ..Facts::default() },
+                    Interface::Client | Interface::S3 => {
                         Facts { mode: DIRECTORY_MODE & 0o666, owner: DIRECTORY_OWNER, ..Facts::default() }
                     }
                 });
                 facts.metadata.retain(|name| is_same_inode && *name != METADATA[0]);
-                facts.metadata.extend(METADATA.into_iter().filter(|_| door == Door::S3));
+                facts.metadata.extend(METADATA.into_iter().filter(|_| interface == Interface::S3));
                 self.stored += bytes.len() as u64;
                 self.replace(name, Some(Facts { bytes: bytes.clone(), ..facts }), is_same_inode);
             }
@@ -193,57 +193,68 @@ impl Model {
         self.files.extend(new.map(|facts| (name, facts)));
     }
 
-    async fn check(&self, doors: &mut impl Doors, place: Place, names: &[&str]) -> Result<(), String> {
-        let open = [Door::Client, Door::Mount, Door::S3]
+    async fn check(&self, interfaces: &mut impl Interfaces, place: Place, names: &[&str]) -> Result<(), String> {
+        let open = [Interface::Client, Interface::Mount, Interface::S3]
             .into_iter()
-            .filter(|door| refusal(place, *door, Kind::Store).is_none());
-        for (door, name) in Vec::from_iter(open.flat_map(|door| names.iter().map(move |name| (door, *name)))) {
-            expect(doors, door, name, self.files.get(name)).await?;
+            .filter(|interface| refusal(place, *interface, Kind::Store).is_none());
+        for (interface, name) in
+            Vec::from_iter(open.flat_map(|interface| names.iter().map(move |name| (interface, *name))))
+        {
+            expect(interfaces, interface, name, self.files.get(name)).await?;
         }
         let current = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
         let (expected, seen) =
-            ((current, if place >= Place::Versioned { self.stored - current } else { 0 }), doors.usage().await?);
+            ((current, if place >= Place::Versioned { self.stored - current } else { 0 }), interfaces.usage().await?);
         if seen == expected { Ok(()) } else { Err(format!("the usage is {seen:?} instead of {expected:?}")) }
     }
 }
 
-async fn expect(doors: &mut impl Doors, door: Door, name: &str, facts: Option<&Facts>) -> Result<(), String> {
-    let expected = facts.cloned().map(|facts| match door {
-        Door::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
-        Door::Mount => facts,
-        Door::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
+async fn expect(
+    interfaces: &mut impl Interfaces,
+    interface: Interface,
+    name: &str,
+    facts: Option<&Facts>,
+) -> Result<(), String> {
+    let expected = facts.cloned().map(|facts| match interface {
+        Interface::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
+        Interface::Mount => facts,
+        Interface::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
     });
-    let seen = doors.look(door, name).await?;
-    if seen == expected { Ok(()) } else { Err(format!("{door:?} shows {name} as {seen:?} instead of {expected:?}")) }
+    let seen = interfaces.look(interface, name).await?;
+    if seen == expected {
+        Ok(())
+    } else {
+        Err(format!("{interface:?} shows {name} as {seen:?} instead of {expected:?}"))
+    }
 }
 
 /// Checks each snapshot, which S3 does not show, and then restores the one with the number `restored`.
 async fn check_snapshots(
-    doors: &mut impl Doors,
+    interfaces: &mut impl Interfaces,
     snapshots: &[BTreeMap<&'static str, Facts>],
     restored: usize,
 ) -> Result<(), String> {
     for (number, files) in snapshots.iter().enumerate() {
         for name in NAMES {
-            for door in [Door::Client, Door::Mount, Door::S3] {
-                let facts = files.get(name).filter(|_| door != Door::S3);
-                expect(doors, door, &format!(".snapshots/{number}/{name}"), facts).await?;
+            for interface in [Interface::Client, Interface::Mount, Interface::S3] {
+                let facts = files.get(name).filter(|_| interface != Interface::S3);
+                expect(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts).await?;
             }
         }
     }
-    doors.restore_snapshot(&restored.to_string()).await?;
-    Model { files: snapshots[restored].clone(), ..Model::default() }.check(doors, Place::Snapshots, &NAMES).await
+    interfaces.restore_snapshot(&restored.to_string()).await?;
+    Model { files: snapshots[restored].clone(), ..Model::default() }.check(interfaces, Place::Snapshots, &NAMES).await
 }
 
 /// Tries each cell in the target of a mirror. None may change it.
-async fn check_read_only(target: &mut impl Doors, model: &Model) -> Result<(), String> {
-    for (door, kind, _) in CELLS {
+async fn check_read_only(target: &mut impl Interfaces, model: &Model) -> Result<(), String> {
+    for (interface, kind, _) in CELLS {
         for [name, other] in [["a", "b"], ["b", "a"]] {
-            let operation = Operation { door, kind, name, other, bytes: vec![1], mode: 0o700, owner: (9, 9) };
+            let operation = Operation { interface, kind, name, other, bytes: vec![1], mode: 0o700, owner: (9, 9) };
             // Deleting a missing key may succeed, as it does in S3, because it changes nothing.
             let is_change = kind != Kind::Delete || model.files.contains_key(name);
             if target.perform(&operation).await.is_ok() && is_change {
-                return Err(format!("{door:?} {kind:?} {name} succeeds in the target"));
+                return Err(format!("{interface:?} {kind:?} {name} succeeds in the target"));
             }
         }
     }
@@ -252,47 +263,51 @@ async fn check_read_only(target: &mut impl Doors, model: &Model) -> Result<(), S
 
 /// Runs each cell `rounds` times in an empty place, in random order. `below` returns a random number below its argument.
 pub async fn run(
-    doors: &mut impl Doors,
+    interfaces: &mut impl Interfaces,
     place: Place,
     rounds: usize,
     mut below: impl FnMut(usize) -> usize,
 ) -> Result<(), String> {
     // Add two more `undelete` calls to each round, because only they reveal what is in the trash.
-    let round = CELLS.iter().map(|cell| (cell.0, cell.1)).chain([(Door::Client, Kind::Undelete); 2]);
+    let round = CELLS.iter().map(|cell| (cell.0, cell.1)).chain([(Interface::Client, Kind::Undelete); 2]);
     let (mut cells, mut model, mut done) = (Vec::from_iter(round).repeat(rounds), Model::default(), Vec::new());
     let mut snapshots = Vec::new();
     while !cells.is_empty() {
         if place == Place::Snapshots && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
-            doors.take_snapshot(&snapshots.len().to_string()).await?;
+            interfaces.take_snapshot(&snapshots.len().to_string()).await?;
             snapshots.push(model.files.clone());
         }
         if place == Place::Mirrored && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
-            let checked = model.check(doors.mirror().await?, place, &NAMES).await;
+            let checked = model.check(interfaces.mirror().await?, place, &NAMES).await;
             checked.map_err(|error| format!("in the target {error}, after {}", done.join(", ")))?;
         }
         let ([name, other], at) = ([["a", "b"], ["a", "b"], ["b", "a"]][below(3)], below(cells.len()));
-        let (door, kind) = match cells[at] {
+        let (interface, kind) = match cells[at] {
             (_, Kind::Store | Kind::Undelete) => cells.swap_remove(at),
             _ if model.files.contains_key(name) => cells.swap_remove(at),
-            _ => ([Door::Client, Door::Mount, Door::S3][below(3)], Kind::Store),
+            _ => ([Interface::Client, Interface::Mount, Interface::S3][below(3)], Kind::Store),
         };
         let (bytes, owner) = (vec![done.len() as u8; 1 + below(9)], (below(5) as u32, below(5) as u32));
-        let operation = Operation { door, kind, name, other, bytes, mode: [0o600, 0o640, 0o755][below(3)], owner };
-        done.push(format!("{door:?} {kind:?} {name}"));
-        let checked = match (doors.perform(&operation).await, model.apply(place, &operation)) {
+        let operation = Operation { interface, kind, name, other, bytes, mode: [0o600, 0o640, 0o755][below(3)], owner };
+        done.push(format!("{interface:?} {kind:?} {name}"));
+        let checked = match (interfaces.perform(&operation).await, model.apply(place, &operation)) {
             (Ok(()), false) => Err("it succeeds".to_owned()),
             (Err(error), true) => Err(error),
             _ => {
                 model
-                    .check(doors, place, &[name, other][..1 + usize::from(matches!(kind, Kind::Rename | Kind::Copy))])
+                    .check(
+                        interfaces,
+                        place,
+                        &[name, other][..1 + usize::from(matches!(kind, Kind::Rename | Kind::Copy))],
+                    )
                     .await
             }
         };
         checked.map_err(|error| format!("{place:?}: {error}, after {}", done.join(", ")))?;
     }
     let checked = match place {
-        Place::Snapshots => check_snapshots(doors, &snapshots, below(snapshots.len())).await,
-        Place::Mirrored => check_read_only(doors.mirror().await?, &model).await,
+        Place::Snapshots => check_snapshots(interfaces, &snapshots, below(snapshots.len())).await,
+        Place::Mirrored => check_read_only(interfaces.mirror().await?, &model).await,
         _ => Ok(()),
     };
     checked.map_err(|error| format!("{error}, after {}", done.join(", ")))

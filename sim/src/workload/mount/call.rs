@@ -7,15 +7,15 @@ use std::ops::Range;
 
 /// A way to the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Door {
+pub enum Interface {
     MountA,
     MountB,
     /// The plain client. It has no open files and no working directory, and creates missing parents.
     Client,
 }
 
-impl Door {
-    pub const ALL: [Door; 3] = [Door::MountA, Door::MountB, Door::Client];
+impl Interface {
+    pub const ALL: [Interface; 3] = [Interface::MountA, Interface::MountB, Interface::Client];
 }
 
 /// The number under which a program keeps an open file. Each mount has its own.

@@ -20,9 +20,9 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Name of the promise that two holders of one lock never both commit.
+/// Name of the guarantee that two holders of one lock never both commit.
 pub const ONE_HOLDER_COMMITS: &str = "one-holder-commits";
-/// Name of the promise that locks can be taken after the faults.
+/// Name of the guarantee that locks can be taken after the faults.
 pub const LOCKS_END: &str = "locks-end";
 pub use unlinked::OPEN_FILES_STAY;
 
@@ -158,8 +158,8 @@ impl<'w> LockedCounters<'w> {
         Worker { counters: self, program, temporary: format!("/next-{number}"), random, gate }
     }
 
-    /// Counts the result of some work under the name `promise`. Returns false if a conflict or a fault has prevented it.
-    fn judge(&self, promise: &'static str, result: Result<(), Setback>) -> Result<bool, Failure> {
+    /// Counts the result of some work under the name `guarantee`. Returns false if a conflict or a fault has prevented it.
+    fn judge(&self, guarantee: &'static str, result: Result<(), Setback>) -> Result<bool, Failure> {
         let outcome = match result {
             Ok(()) => "done",
             Err(Setback::Call(Errno::AGAIN | Errno::INTR)) => "refused",
@@ -167,12 +167,12 @@ impl<'w> LockedCounters<'w> {
             Err(Setback::Call(Errno::IO | Errno::NOSPC | Errno::NOENT | Errno::STALE)) if self.expects_faults => {
                 "unknown"
             }
-            Err(Setback::Call(error)) => return Err(Failure::correctness(promise, format!("a call fails: {error}"))),
-            Err(Setback::Wrong(detail)) => return Err(Failure::correctness(promise, detail)),
+            Err(Setback::Call(error)) => return Err(Failure::correctness(guarantee, format!("a call fails: {error}"))),
+            Err(Setback::Wrong(detail)) => return Err(Failure::correctness(guarantee, detail)),
         };
         let tally = &self.mounts[0].machine().shared.tally;
-        tally.operation(if promise == ONE_HOLDER_COMMITS { "locked-increment" } else { "unlinked-file" }, outcome);
-        tally.checked(promise, u64::from(outcome == "done"));
+        tally.operation(if guarantee == ONE_HOLDER_COMMITS { "locked-increment" } else { "unlinked-file" }, outcome);
+        tally.checked(guarantee, u64::from(outcome == "done"));
         Ok(outcome == "done")
     }
 }

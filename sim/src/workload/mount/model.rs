@@ -1,13 +1,13 @@
-//! A file system in memory that says which results a call may have: POSIX within a mount, and close-to-open between doors.
+//! A file system in memory that says which results a call may have: POSIX within a mount, and close-to-open between interfaces.
 //!
-//! - A door sees its own writes at once.
+//! - An interface sees its own writes at once.
 //! - Others see a content that the file had at its last `fsync` or `close`, or when its writer was last idle, or later. That
 //!   can be in the middle of a large write.
-//! - A file that is open while another door changes it may show any of its contents since the `open`, page by page.
-//! - Open files and working directories keep their identity under any name. All doors show the same inode numbers.
+//! - A file that is open while another interface changes it may show any of its contents since the `open`, page by page.
+//! - Open files and working directories keep their identity under any name. All interfaces show the same inode numbers.
 
 use super::cache::{PAGE_BYTES, pages_of};
-use super::call::{Access, Call, Descriptor, Door, Reply, components, split};
+use super::call::{Access, Call, Descriptor, Interface, Reply, components, split};
 use super::kernel::REQUEST_BYTES;
 use bytes::Bytes;
 use dfs_mount::Errno;
@@ -22,10 +22,10 @@ const ROOT: NodeNumber = 0;
 #[derive(Clone)]
 pub struct Model {
     nodes: Vec<Node>,
-    handles: BTreeMap<(Door, Descriptor), Handle>,
+    handles: BTreeMap<(Interface, Descriptor), Handle>,
     /// The root if absent.
-    working_directories: BTreeMap<Door, NodeNumber>,
-    /// The node of each inode number that a door has shown.
+    working_directories: BTreeMap<Interface, NodeNumber>,
+    /// The node of each inode number that an interface has shown.
     inodes: BTreeMap<u64, NodeNumber>,
 }
 
@@ -34,9 +34,9 @@ struct Node {
     entries: BTreeMap<String, NodeNumber>,
     /// The contents of a file that somebody may still see, oldest first. A directory has none.
     contents: Vec<Bytes>,
-    /// The door with changes that it need not have stored yet.
-    writer: Option<Door>,
-    /// The oldest content that other doors may see when they open the file. `None` if they may not find the file at all.
+    /// The interface with changes that it need not have stored yet.
+    writer: Option<Interface>,
+    /// The oldest content that other interfaces may see when they open the file. `None` if they may not find the file at all.
     stored: Option<usize>,
 }
 
@@ -76,14 +76,14 @@ impl Model {
     }
 
     /// Applies a call. Returns what is wrong with its result.
-    pub fn check(&mut self, door: Door, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
+    pub fn check(&mut self, interface: Interface, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
         if let (Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _), Err(Errno::NOENT)) =
             (call, result)
-            && self.find(door, path).is_ok_and(|node| self.may_be_missing(door, node))
+            && self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
         {
             return Ok(());
         }
-        match (self.apply(door, call), result) {
+        match (self.apply(interface, call), result) {
             (Ok(Expected::Inode(node)), Ok(Reply::Inode(number))) => self.identify(node, *number),
             (Ok(expected), Ok(reply)) if expected.allows(reply) => Ok(()),
             (Err(expected), Err(error)) if expected == *error => Ok(()),
@@ -101,119 +101,129 @@ impl Model {
         if is_own { Ok(()) } else { Err(format!("inode {number} belongs to another file")) }
     }
 
-    fn apply(&mut self, door: Door, call: &Call) -> Result<Expected, Errno> {
+    fn apply(&mut self, interface: Interface, call: &Call) -> Result<Expected, Errno> {
         match call {
-            Call::MakeDirectory(path) => match self.find(door, path) {
+            Call::MakeDirectory(path) => match self.find(interface, path) {
                 Ok(_) => return Err(Errno::EXIST),
-                Err(_) => drop(self.create(door, path, Node::default())?),
+                Err(_) => drop(self.create(interface, path, Node::default())?),
             },
-            Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(door, path)?,
+            Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(interface, path)?,
             Call::Rename(from, to) => {
-                let (node, directory) = (self.find(door, from)?, self.find(door, split(to).0)?);
-                let old = self.find(door, split(from).0)?;
-                match self.find(door, to) {
+                let (node, directory) = (self.find(interface, from)?, self.find(interface, split(to).0)?);
+                let old = self.find(interface, split(from).0)?;
+                match self.find(interface, to) {
                     Ok(replaced) if replaced == node => return Ok(Expected::Exactly(Reply::Done)),
-                    Ok(_) => self.remove(door, to)?,
+                    Ok(_) => self.remove(interface, to)?,
                     Err(_) => {}
                 }
                 self.nodes[old].entries.remove(split(from).1);
                 self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
             }
             Call::Exchange(first, second) => {
-                let nodes = [self.find(door, first)?, self.find(door, second)?];
-                let directories = [self.find(door, split(first).0)?, self.find(door, split(second).0)?];
+                let nodes = [self.find(interface, first)?, self.find(interface, second)?];
+                let directories = [self.find(interface, split(first).0)?, self.find(interface, split(second).0)?];
                 self.nodes[directories[0]].entries.insert(split(first).1.to_owned(), nodes[1]);
                 self.nodes[directories[1]].entries.insert(split(second).1.to_owned(), nodes[0]);
             }
             Call::Link(from, to) => {
-                let (node, directory) = (self.find(door, from)?, self.find(door, split(to).0)?);
-                if self.find(door, to).is_ok() {
+                let (node, directory) = (self.find(interface, from)?, self.find(interface, split(to).0)?);
+                if self.find(interface, to).is_ok() {
                     return Err(Errno::EXIST);
                 }
                 self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
                 self.nodes[node].stored.get_or_insert(0);
             }
-            Call::Identify(path) => return self.find(door, path).map(Expected::Inode),
-            Call::ChangeDirectory(path) => drop(self.working_directories.insert(door, self.find(door, path)?)),
+            Call::Identify(path) => return self.find(interface, path).map(Expected::Inode),
+            Call::ChangeDirectory(path) => {
+                drop(self.working_directories.insert(interface, self.find(interface, path)?))
+            }
             Call::List(path) => {
-                let entries = &self.nodes[self.find(door, path)?].entries;
-                let required = entries.iter().filter(|(_, node)| !self.may_be_missing(door, **node));
+                let entries = &self.nodes[self.find(interface, path)?].entries;
+                let required = entries.iter().filter(|(_, node)| !self.may_be_missing(interface, **node));
                 let required = required.map(|(name, _)| name.clone()).collect();
                 return Ok(Expected::Names { required, allowed: entries.keys().cloned().collect() });
             }
             Call::ReadFile(path) => {
-                let handle = self.open(door, path, Access::READ)?;
-                let may_mix = door != Door::Client;
+                let handle = self.open(interface, path, Access::READ)?;
+                let may_mix = interface != Interface::Client;
                 return Ok(Expected::Range { contents: self.visible(handle), range: 0..u64::MAX, may_mix });
             }
             Call::WriteFile(path, bytes) | Call::AppendFile(path, bytes) => {
                 let access = if let Call::WriteFile(..) = call { Access::REWRITE } else { Access::APPEND };
-                if door == Door::Client && access == Access::REWRITE && self.find(door, path).is_ok() {
-                    self.remove(door, path)?;
+                if interface == Interface::Client && access == Access::REWRITE && self.find(interface, path).is_ok() {
+                    self.remove(interface, path)?;
                 }
-                let handle = self.open(door, path, access)?;
-                self.write(door, handle.node, None, bytes);
+                let handle = self.open(interface, path, access)?;
+                self.write(interface, handle.node, None, bytes);
                 self.close(handle);
             }
             Call::Open(descriptor, path, access) => {
-                let handle = self.open(door, path, *access)?;
-                self.handles.insert((door, *descriptor), handle);
+                let handle = self.open(interface, path, *access)?;
+                self.handles.insert((interface, *descriptor), handle);
             }
             Call::Read(descriptor, range) => {
-                let contents = self.visible(self.handles[&(door, *descriptor)]);
+                let contents = self.visible(self.handles[&(interface, *descriptor)]);
                 return Ok(Expected::Range { contents, range: range.clone(), may_mix: true });
             }
             Call::Write(descriptor, offset, bytes) => {
-                let handle = self.handles[&(door, *descriptor)];
-                self.write(door, handle.node, (!handle.access.has(libc::O_APPEND)).then_some(*offset as usize), bytes);
+                let handle = self.handles[&(interface, *descriptor)];
+                self.write(
+                    interface,
+                    handle.node,
+                    (!handle.access.has(libc::O_APPEND)).then_some(*offset as usize),
+                    bytes,
+                );
             }
             Call::Truncate(descriptor, size) => {
-                self.change(door, self.handles[&(door, *descriptor)].node, |content| content.resize(*size as usize, 0));
+                self.change(interface, self.handles[&(interface, *descriptor)].node, |content| {
+                    content.resize(*size as usize, 0)
+                });
             }
             Call::PunchHole(descriptor, range) => {
-                self.change(door, self.handles[&(door, *descriptor)].node, |content| {
+                self.change(interface, self.handles[&(interface, *descriptor)].node, |content| {
                     let range = clamp(range, content);
                     content[range].fill(0);
                 });
             }
             Call::Sync(descriptor) => {
-                let node = &mut self.nodes[self.handles[&(door, *descriptor)].node];
-                if node.writer == Some(door) {
+                let node = &mut self.nodes[self.handles[&(interface, *descriptor)].node];
+                if node.writer == Some(interface) {
                     node.stored = Some(node.contents.len() - 1);
                 }
             }
             Call::Close(descriptor) => {
-                let handle = self.handles.remove(&(door, *descriptor)).ok_or(Errno::BADF)?;
+                let handle = self.handles.remove(&(interface, *descriptor)).ok_or(Errno::BADF)?;
                 self.close(handle);
             }
             Call::DropCaches => {}
             Call::Idle => {
-                for node in self.nodes.iter_mut().filter(|node| node.writer == Some(door)) {
+                for node in self.nodes.iter_mut().filter(|node| node.writer == Some(interface)) {
                     node.stored = Some(node.contents.len() - 1);
                 }
             }
             Call::Kill => {
-                self.handles.retain(|(owner, _), _| *owner != door);
-                self.working_directories.remove(&door);
+                self.handles.retain(|(owner, _), _| *owner != interface);
+                self.working_directories.remove(&interface);
             }
         }
         Ok(Expected::Exactly(Reply::Done))
     }
 
-    fn find(&self, door: Door, path: &str) -> Result<NodeNumber, Errno> {
-        let start = self.working_directories.get(&door).filter(|_| !path.starts_with('/')).map_or(ROOT, |node| *node);
+    fn find(&self, interface: Interface, path: &str) -> Result<NodeNumber, Errno> {
+        let start =
+            self.working_directories.get(&interface).filter(|_| !path.starts_with('/')).map_or(ROOT, |node| *node);
         components(path).try_fold(start, |node, name| self.nodes[node].entries.get(name).copied().ok_or(Errno::NOENT))
     }
 
-    fn create(&mut self, door: Door, path: &str, node: Node) -> Result<NodeNumber, Errno> {
-        let (directory, number) = (self.find(door, split(path).0)?, self.nodes.len());
+    fn create(&mut self, interface: Interface, path: &str, node: Node) -> Result<NodeNumber, Errno> {
+        let (directory, number) = (self.find(interface, split(path).0)?, self.nodes.len());
         self.nodes.push(node);
         self.nodes[directory].entries.insert(split(path).1.to_owned(), number);
         Ok(number)
     }
 
-    fn remove(&mut self, door: Door, path: &str) -> Result<(), Errno> {
-        let (directory, node) = (self.find(door, split(path).0)?, self.find(door, path)?);
+    fn remove(&mut self, interface: Interface, path: &str) -> Result<(), Errno> {
+        let (directory, node) = (self.find(interface, split(path).0)?, self.find(interface, path)?);
         if !self.nodes[node].entries.is_empty() {
             return Err(Errno::NOTEMPTY);
         }
@@ -221,22 +231,22 @@ impl Model {
         Ok(())
     }
 
-    fn open(&mut self, door: Door, path: &str, access: Access) -> Result<Handle, Errno> {
-        let number = match self.find(door, path) {
+    fn open(&mut self, interface: Interface, path: &str, access: Access) -> Result<Handle, Errno> {
+        let number = match self.find(interface, path) {
             Ok(_) if access.has(libc::O_EXCL) => return Err(Errno::EXIST),
             Err(_) if access.has(libc::O_CREAT) => {
-                self.create(door, path, Node { contents: vec![Bytes::new()], ..Node::default() })?
+                self.create(interface, path, Node { contents: vec![Bytes::new()], ..Node::default() })?
             }
             found => found?,
         };
         if access.writes() {
-            self.nodes[number].writer = Some(door);
+            self.nodes[number].writer = Some(interface);
         }
         if access.has(libc::O_TRUNC) {
-            self.change(door, number, Vec::clear);
+            self.change(interface, number, Vec::clear);
         }
         let node = &self.nodes[number];
-        let oldest = node.writer.filter(|writer| *writer != door).map(|_| node.stored.unwrap_or(0));
+        let oldest = node.writer.filter(|writer| *writer != interface).map(|_| node.stored.unwrap_or(0));
         Ok(Handle { node: number, access, oldest })
     }
 
@@ -251,8 +261,8 @@ impl Model {
         }
     }
 
-    fn change(&mut self, door: Door, number: NodeNumber, change: impl FnOnce(&mut Vec<u8>)) {
-        self.loosen(door, number);
+    fn change(&mut self, interface: Interface, number: NodeNumber, change: impl FnOnce(&mut Vec<u8>)) {
+        self.loosen(interface, number);
         let contents = &mut self.nodes[number].contents;
         let mut content = contents[contents.len() - 1].to_vec();
         change(&mut content);
@@ -260,14 +270,14 @@ impl Model {
     }
 
     /// Writes at an offset, or appends. A mount can store the file after each request of a large write.
-    fn write(&mut self, door: Door, number: NodeNumber, offset: Option<usize>, bytes: &[u8]) {
+    fn write(&mut self, interface: Interface, number: NodeNumber, offset: Option<usize>, bytes: &[u8]) {
         let before = self.nodes[number].contents.last().cloned().unwrap_or_default();
         let start = offset.unwrap_or(before.len());
-        self.change(door, number, |content| {
+        self.change(interface, number, |content| {
             content.resize(content.len().max(start + bytes.len()), 0);
             content[start..][..bytes.len()].copy_from_slice(bytes);
         });
-        if door != Door::Client {
+        if interface != Interface::Client {
             let contents = &mut self.nodes[number].contents;
             let last = contents.len() - 1;
             let after = contents[last].clone();
@@ -280,10 +290,10 @@ impl Model {
         }
     }
 
-    /// From now on, the handles of other doors need not see the latest content of a file.
-    fn loosen(&mut self, door: Door, number: NodeNumber) {
+    /// From now on, the handles of other interfaces need not see the latest content of a file.
+    fn loosen(&mut self, interface: Interface, number: NodeNumber) {
         for (_, handle) in
-            self.handles.iter_mut().filter(|((owner, _), handle)| *owner != door && handle.node == number)
+            self.handles.iter_mut().filter(|((owner, _), handle)| *owner != interface && handle.node == number)
         {
             handle.oldest.get_or_insert(self.nodes[number].contents.len() - 1);
         }
@@ -294,9 +304,9 @@ impl Model {
         contents[handle.oldest.unwrap_or(contents.len() - 1)..].to_vec()
     }
 
-    fn may_be_missing(&self, door: Door, number: NodeNumber) -> bool {
+    fn may_be_missing(&self, interface: Interface, number: NodeNumber) -> bool {
         let node = &self.nodes[number];
-        node.stored.is_none() && node.writer.is_some_and(|writer| writer != door)
+        node.stored.is_none() && node.writer.is_some_and(|writer| writer != interface)
     }
 
     /// Returns a node and everything below it, with their paths. `path` is that of the node.
@@ -324,13 +334,13 @@ impl Model {
 
     /// Returns true if two absolute paths lead to the same file or directory.
     pub fn is_same_file(&self, first: &str, second: &str) -> bool {
-        let [first, second] = [first, second].map(|path| self.find(Door::Client, path).ok());
+        let [first, second] = [first, second].map(|path| self.find(Interface::Client, path).ok());
         first.is_some() && first == second
     }
 
     /// Returns the files whose paths and contents are known, whether or not `call` takes effect.
-    pub fn untouched_by(&self, door: Door, call: &Call) -> Vec<(String, Bytes)> {
-        let named = call.changed_paths().into_iter().filter_map(|path| self.find(door, path).ok());
+    pub fn untouched_by(&self, interface: Interface, call: &Call) -> Vec<(String, Bytes)> {
+        let named = call.changed_paths().into_iter().filter_map(|path| self.find(interface, path).ok());
         let changed: BTreeSet<_> =
             named.flat_map(|node| self.below(node, String::new())).map(|(_, node)| node).collect();
         let nodes = self.below(ROOT, String::new()).into_iter();
@@ -350,52 +360,52 @@ impl Model {
 
     /// Takes over what the plain client has found of such a file, if that is possible.
     pub fn settle(&mut self, path: &str, found: &Result<Reply, Errno>) -> Result<(), String> {
-        self.check(Door::Client, &Call::ReadFile(path.to_owned()), found)?;
+        self.check(Interface::Client, &Call::ReadFile(path.to_owned()), found)?;
         let Ok(Reply::Bytes(content)) = found else {
-            return self.remove(Door::Client, path).map_err(|error| error.to_string());
+            return self.remove(Interface::Client, path).map_err(|error| error.to_string());
         };
-        let node = self.find(Door::Client, path).map_err(|error| error.to_string())?;
+        let node = self.find(Interface::Client, path).map_err(|error| error.to_string())?;
         self.nodes[node].contents.push(content.clone());
         self.close(Handle { node, access: Access::UPDATE, oldest: None });
         Ok(())
     }
 
-    pub fn descriptors(&self) -> Vec<(Door, Descriptor)> {
+    pub fn descriptors(&self) -> Vec<(Interface, Descriptor)> {
         self.handles.keys().copied().collect()
     }
 
     /// Returns how a file was opened, and its latest size.
-    pub fn describe(&self, door: Door, descriptor: Descriptor) -> Option<(Access, u64)> {
-        let handle = self.handles.get(&(door, descriptor))?;
+    pub fn describe(&self, interface: Interface, descriptor: Descriptor) -> Option<(Access, u64)> {
+        let handle = self.handles.get(&(interface, descriptor))?;
         Some((handle.access, self.nodes[handle.node].contents.last()?.len() as u64))
     }
 
-    pub fn exists(&self, door: Door, path: &str) -> bool {
-        self.find(door, path).is_ok()
+    pub fn exists(&self, interface: Interface, path: &str) -> bool {
+        self.find(interface, path).is_ok()
     }
 
     /// Returns true if a program has this file open for writing.
-    pub fn is_written(&self, door: Door, path: &str) -> bool {
-        self.find(door, path).is_ok_and(|node| self.nodes[node].writer.is_some())
+    pub fn is_written(&self, interface: Interface, path: &str) -> bool {
+        self.find(interface, path).is_ok_and(|node| self.nodes[node].writer.is_some())
     }
 
-    /// Returns true if this is a new file of another door, which need not have stored it yet.
-    pub fn is_unstored(&self, door: Door, path: &str) -> bool {
-        self.find(door, path).is_ok_and(|node| self.may_be_missing(door, node))
+    /// Returns true if this is a new file of another interface, which need not have stored it yet.
+    pub fn is_unstored(&self, interface: Interface, path: &str) -> bool {
+        self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
     }
 
-    /// Returns true if this directory may look empty to the door, and a program still uses it.
-    pub fn is_empty_and_used(&self, door: Door, path: &str) -> bool {
-        self.find(door, path).is_ok_and(|node| {
+    /// Returns true if this directory may look empty to the interface, and a program still uses it.
+    pub fn is_empty_and_used(&self, interface: Interface, path: &str) -> bool {
+        self.find(interface, path).is_ok_and(|node| {
             let entries = &self.nodes[node].entries;
             let is_used = !entries.is_empty() || self.working_directories.values().any(|used| *used == node);
-            is_used && entries.values().all(|entry| self.may_be_missing(door, *entry))
+            is_used && entries.values().all(|entry| self.may_be_missing(interface, *entry))
         })
     }
 
     /// Returns true if both paths exist, and `inner` is at or below `outer`.
-    pub fn contains(&self, door: Door, outer: &str, inner: &str) -> bool {
-        let (Ok(outer), Ok(inner)) = (self.find(door, outer), self.find(door, inner)) else { return false };
+    pub fn contains(&self, interface: Interface, outer: &str, inner: &str) -> bool {
+        let (Ok(outer), Ok(inner)) = (self.find(interface, outer), self.find(interface, inner)) else { return false };
         self.below(outer, String::new()).iter().any(|(_, node)| *node == inner)
     }
 }

@@ -1,6 +1,6 @@
 //! Snapshots of the shared tree. Each must stay equal to a copy of the model taken with it, whatever happens to the tree.
 
-use super::call::{Call, Door, Reply};
+use super::call::{Call, Interface, Reply};
 use super::model::Model;
 use super::{Interruption, SharedTree, root};
 use crate::check::final_checks::until_replicated;
@@ -55,13 +55,14 @@ impl<'w> SharedTree<'w> {
             9 | 10 if is_current => self.compare(&chosen, random).await,
             11 if is_current => {
                 let call = Call::WriteFile(format!("{}/f{}", chosen.path(), random.within(0..=2)), "x".into());
-                self.call_aside(Door::MountA, call, Err(Errno::ROFS)).await
+                self.call_aside(Interface::MountA, call, Err(Errno::ROFS)).await
             }
             12 => self.check_entries(&chosen).await,
             _ => {
                 let everything = chosen.model.everything();
                 let (path, content) = &everything[random.index(everything.len())];
-                self.read_past(&chosen, Door::ALL[random.index(Door::ALL.len())], path, content.as_ref()).await
+                self.read_past(&chosen, Interface::ALL[random.index(Interface::ALL.len())], path, content.as_ref())
+                    .await
             }
         }
     }
@@ -71,7 +72,7 @@ impl<'w> SharedTree<'w> {
         for snapshot in self.snapshots.clone() {
             self.check_entries(&snapshot).await?;
             for (path, content) in snapshot.model.everything() {
-                self.read_past(&snapshot, Door::MountB, &path, content.as_ref()).await?;
+                self.read_past(&snapshot, Interface::MountB, &path, content.as_ref()).await?;
                 if content.is_some() {
                     until_replicated(self.users[2], &FileName::new(format!("{}{path}", snapshot.whole_name()?))?)
                         .await?;
@@ -106,7 +107,8 @@ impl<'w> SharedTree<'w> {
         self.snapshots.retain(|other| other.name != snapshot.name);
         let deleted = self.run(self.snapshots_of(snapshot.tree)?.change(&snapshot.name, SnapshotAction::Delete)).await;
         if self.unless_unknown("delete", deleted)?.is_some() && snapshot.tree == self.abandoned {
-            self.call_aside(Door::Client, Call::ReadFile(format!("{}/f0", snapshot.path())), Err(Errno::NOENT)).await?;
+            self.call_aside(Interface::Client, Call::ReadFile(format!("{}/f0", snapshot.path())), Err(Errno::NOENT))
+                .await?;
         }
         Ok(())
     }
@@ -116,15 +118,17 @@ impl<'w> SharedTree<'w> {
         self.close_all().await?;
         match self.run(self.client().tree().purge(root(self.abandoned)?.prefix(), false)).await {
             // Treat the outcome as unknown: the purge could take effect later, and remove a file that a program has open by then.
-            Err(_) if self.expects_faults => self.settle(Err(Interruption::Unknown), Door::Client, &Call::Idle).await,
+            Err(_) if self.expects_faults => {
+                self.settle(Err(Interruption::Unknown), Interface::Client, &Call::Idle).await
+            }
             purged => self.unless_unknown("purge", purged).map(drop),
         }
     }
 
     async fn restore(&mut self, snapshot: &TakenSnapshot) -> Verdict {
         self.close_all().await?;
-        for door in Door::ALL {
-            self.call(door, Call::ChangeDirectory("/".to_owned())).await?;
+        for interface in Interface::ALL {
+            self.call(interface, Call::ChangeDirectory("/".to_owned())).await?;
         }
         if snapshot.tree != self.abandoned {
             return Ok(());
@@ -133,7 +137,9 @@ impl<'w> SharedTree<'w> {
         let restored = self.run(self.snapshots_of(snapshot.tree)?.roll_back(&request, &|| ())).await;
         let restored = restored.and_then(|done| done.failed.into_values().next().map_or(Ok(()), Err));
         if self.unless_unknown("restore", restored)?.is_none() {
-            return self.settle(Err(Interruption::Unknown), Door::Client, &Call::RemoveDirectory("/".into())).await;
+            return self
+                .settle(Err(Interruption::Unknown), Interface::Client, &Call::RemoveDirectory("/".into()))
+                .await;
         }
         self.model = snapshot.model.clone();
         sleep(2 * CACHE_TIME).await;
@@ -175,7 +181,7 @@ impl<'w> SharedTree<'w> {
     async fn read_past(
         &mut self,
         snapshot: &TakenSnapshot,
-        door: Door,
+        interface: Interface,
         path: &str,
         content: Option<&bytes::Bytes>,
     ) -> Verdict {
@@ -189,12 +195,14 @@ impl<'w> SharedTree<'w> {
                 if differs { Err(changed(format_args!("{name} has other bytes"))) } else { Ok(()) }
             }
             None if snapshot.tree != self.abandoned => Ok(()),
-            Some(content) => self.call_aside(door, Call::ReadFile(inside), Ok(Reply::Bytes(content.clone()))).await,
+            Some(content) => {
+                self.call_aside(interface, Call::ReadFile(inside), Ok(Reply::Bytes(content.clone()))).await
+            }
             None => {
                 let everything = snapshot.model.everything();
                 let below = everything.iter().filter_map(|(other, _)| other.strip_prefix(path)?.strip_prefix('/'));
                 let names = BTreeSet::from_iter(below.filter(|name| !name.contains('/')).map(str::to_owned));
-                self.call_aside(door, Call::List(inside), Ok(Reply::Names(names))).await
+                self.call_aside(interface, Call::List(inside), Ok(Reply::Names(names))).await
             }
         }
     }

@@ -1,10 +1,10 @@
-//! Random calls on the shared tree. There are few names, so that the doors meet often.
+//! Random calls on the shared tree. There are few names, so that the interfaces meet often.
 //!
 //! The calls avoid what has more than one right result: two writers of one file, a change of a name that another mount has not
 //! stored yet, and the removal of a directory that a program uses.
 
 use super::SharedTree;
-use super::call::{Access, Call, Descriptor, Door, split};
+use super::call::{Access, Call, Descriptor, Interface, split};
 use crate::check::verdict::Verdict;
 use crate::world::random::Random;
 use std::ops::Range;
@@ -34,51 +34,53 @@ impl SharedTree<'_> {
     /// The model does not explain its result.
     pub async fn step(&mut self, random: &mut Random) -> Verdict {
         loop {
-            let door = *pick(&Door::ALL, random);
-            let call = match door {
-                Door::MountA | Door::MountB if random.chance(600_000) => self.draw_file_call(door, random),
-                _ => self.draw_path_call(door, random),
+            let interface = *pick(&Interface::ALL, random);
+            let call = match interface {
+                Interface::MountA | Interface::MountB if random.chance(600_000) => {
+                    self.draw_file_call(interface, random)
+                }
+                _ => self.draw_path_call(interface, random),
             };
             let is_absolute = call.changed_paths().iter().all(|path| path.starts_with('/'));
-            let is_race = random.chance(300_000) && is_absolute && self.is_possible(Door::Client, &call);
+            let is_race = random.chance(300_000) && is_absolute && self.is_possible(Interface::Client, &call);
             match &call {
                 Call::AppendFile(path, _) if is_race => return self.race_appends(path, random.within(8..=5_000)).await,
                 Call::MakeDirectory(path) if is_race => return self.race_directories(path).await,
-                _ if self.is_possible(door, &call) => return self.call(door, call).await,
+                _ if self.is_possible(interface, &call) => return self.call(interface, call).await,
                 _ => {}
             }
         }
     }
 
-    fn draw_path_call(&mut self, door: Door, random: &mut Random) -> Call {
-        let (file, directory) = (self.draw_path(door, "f", random), self.draw_path(door, "d", random));
+    fn draw_path_call(&mut self, interface: Interface, random: &mut Random) -> Call {
+        let (file, directory) = (self.draw_path(interface, "f", random), self.draw_path(interface, "d", random));
         match random.within(0..=99) {
             0..=7 => Call::MakeDirectory(directory),
             8..=10 => Call::RemoveDirectory(directory),
-            11..=13 => Call::Rename(directory, self.draw_path(door, "d", random)),
-            14 => Call::Exchange(directory, self.draw_path(door, "d", random)),
-            15..=17 if door != Door::Client => Call::ChangeDirectory(directory),
+            11..=13 => Call::Rename(directory, self.draw_path(interface, "d", random)),
+            14 => Call::Exchange(directory, self.draw_path(interface, "d", random)),
+            15..=17 if interface != Interface::Client => Call::ChangeDirectory(directory),
             15..=25 => Call::List(split(&file).0.to_owned()),
             26..=29 => Call::Identify(file),
             30..=35 => Call::Unlink(file),
-            36..=42 => Call::Rename(file, self.draw_path(door, "f", random)),
-            43..=45 => Call::Exchange(file, self.draw_path(door, "f", random)),
+            36..=42 => Call::Rename(file, self.draw_path(interface, "f", random)),
+            43..=45 => Call::Exchange(file, self.draw_path(interface, "f", random)),
             46..=59 => Call::WriteFile(file, self.new_content(draw_length(random))),
             60..=71 => Call::AppendFile(file, self.new_content(random.within(1..=10_000))),
-            72..=77 => Call::Link(file, self.draw_path(door, "f", random)),
+            72..=77 => Call::Link(file, self.draw_path(interface, "f", random)),
             _ => Call::ReadFile(file),
         }
     }
 
-    fn draw_file_call(&mut self, door: Door, random: &mut Random) -> Call {
+    fn draw_file_call(&mut self, interface: Interface, random: &mut Random) -> Call {
         let descriptor: Descriptor = random.within(1..=DESCRIPTORS);
-        let Some((access, size)) = self.model.describe(door, descriptor) else {
+        let Some((access, size)) = self.model.describe(interface, descriptor) else {
             return match random.within(0..=99) {
                 0..=1 => Call::Kill,
                 2..=7 => Call::DropCaches,
                 // A fault can delay a store for any time.
                 8..=10 if !self.expects_faults => Call::Idle,
-                _ => Call::Open(descriptor, self.draw_path(door, "f", random), *pick(&ACCESSES, random)),
+                _ => Call::Open(descriptor, self.draw_path(interface, "f", random), *pick(&ACCESSES, random)),
             };
         };
         let range = draw_range(size, random);
@@ -96,11 +98,11 @@ impl SharedTree<'_> {
     }
 
     /// Returns a path whose last component begins with `kind`. Its directory mostly exists.
-    fn draw_path(&self, door: Door, kind: &str, random: &mut Random) -> String {
-        let mut path = if door != Door::Client && random.chance(250_000) { "." } else { "" }.to_owned();
+    fn draw_path(&self, interface: Interface, kind: &str, random: &mut Random) -> String {
+        let mut path = if interface != Interface::Client && random.chance(250_000) { "." } else { "" }.to_owned();
         while random.chance(400_000) {
             let below = format!("{path}/d{}", random.within(0..=1));
-            if self.model.exists(door, &below) || random.chance(50_000) {
+            if self.model.exists(interface, &below) || random.chance(50_000) {
                 path = below;
             }
         }
@@ -108,27 +110,27 @@ impl SharedTree<'_> {
     }
 
     /// Returns true if the model knows what a call must do.
-    fn is_possible(&self, door: Door, call: &Call) -> bool {
+    fn is_possible(&self, interface: Interface, call: &Call) -> bool {
         let (model, changed) = (&self.model, call.changed_paths());
         let is_for_client = match call {
-            Call::List(path) => model.exists(door, path),
-            _ => changed.iter().all(|path| model.exists(door, split(path).0)),
+            Call::List(path) => model.exists(interface, path),
+            _ => changed.iter().all(|path| model.exists(interface, split(path).0)),
         };
         let is_avoided = match call {
-            Call::WriteFile(..) if door == Door::Client => false,
+            Call::WriteFile(..) if interface == Interface::Client => false,
             Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..) => {
-                changed.iter().any(|path| model.is_written(door, path))
+                changed.iter().any(|path| model.is_written(interface, path))
             }
-            Call::RemoveDirectory(path) => model.is_empty_and_used(door, path),
+            Call::RemoveDirectory(path) => model.is_empty_and_used(interface, path),
             Call::Rename(from, to) | Call::Exchange(from, to) if call.moves_directory() => {
                 // The kernel refuses these itself.
-                let is_nested = model.contains(door, from, split(to).0) || model.contains(door, to, from);
-                is_nested || model.is_empty_and_used(door, to)
+                let is_nested = model.contains(interface, from, split(to).0) || model.contains(interface, to, from);
+                is_nested || model.is_empty_and_used(interface, to)
             }
             _ => false,
         };
-        let is_stored = changed.iter().all(|path| !model.is_unstored(door, path));
-        is_stored && !is_avoided && (door != Door::Client || is_for_client)
+        let is_stored = changed.iter().all(|path| !model.is_unstored(interface, path));
+        is_stored && !is_avoided && (interface != Interface::Client || is_for_client)
     }
 }
 

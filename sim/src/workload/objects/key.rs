@@ -21,7 +21,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_mount::Errno;
 
-/// The numbers of the doors in the history.
+/// The numbers of the interfaces in the history.
 const GATEWAY: u64 = 1;
 const CLIENT: u64 = 2;
 const MOUNT: u64 = 3;
@@ -87,8 +87,8 @@ impl ObjectUsers<'_> {
     }
 
     /// Records that a write begins. Its outcome is unknown until there is a response.
-    fn begin_write(&self, door: u64, key: &Key, content: ContentId) -> CallId {
-        self.history.invoke(door, &key.name, Operation::Overwrite { content })
+    fn begin_write(&self, interface: u64, key: &Key, content: ContentId) -> CallId {
+        self.history.invoke(interface, &key.name, Operation::Overwrite { content })
     }
 
     /// Runs a write through a gateway, which returns its version. Returns true if it has succeeded.

@@ -6,7 +6,7 @@ use super::model::{AREAS, Directory, Policy, ROOMS};
 use super::secret::SecretName;
 use super::{Crowd, GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS};
 use crate::check::verdict::{AnyError, Failure, Verdict};
-use crate::scenario::life::WORKS_AFTER_FAULTS;
+use crate::scenario::random_run::WORKS_AFTER_FAULTS;
 use crate::world::random::Random;
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;

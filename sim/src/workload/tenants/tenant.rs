@@ -89,7 +89,7 @@ impl Tenant<'_> {
 
     /// Fails unless the tenant may have met all needs at one moment since `began`.
     pub fn require(self, began: Instant, needs: &[Need]) -> Result<(), Failure> {
-        let promise = |need: Need| match need.1 {
+        let guarantee = |need: Need| match need.1 {
             None | Some(Right::List) => NAMES_STAY_SECRET,
             Some(Right::Read) => BYTES_STAY_SECRET,
             Some(Right::Write | Right::Manage) => CHANGES_NEED_RIGHTS,
@@ -99,14 +99,14 @@ impl Tenant<'_> {
         let unmet = model.unmet(self.name, began, needs);
         needs.iter().try_for_each(|need| {
             let policy = model.policy.current();
-            self.expect(promise(*need), unmet != Some(*need), format_args!("lacks {need:?} under {policy:?}"))
+            self.expect(guarantee(*need), unmet != Some(*need), format_args!("lacks {need:?} under {policy:?}"))
         })
     }
 
-    /// Counts a check of a promise, and fails unless it holds.
-    pub fn expect(self, promise: &'static str, holds: bool, otherwise: impl Display) -> Result<(), Failure> {
-        self.all.shared.tally.checked(promise, 1);
-        if holds { Ok(()) } else { Err(Failure::correctness(promise, format!("{} {otherwise}", self.name))) }
+    /// Counts a check of a guarantee, and fails unless it holds.
+    pub fn expect(self, guarantee: &'static str, holds: bool, otherwise: impl Display) -> Result<(), Failure> {
+        self.all.shared.tally.checked(guarantee, 1);
+        if holds { Ok(()) } else { Err(Failure::correctness(guarantee, format!("{} {otherwise}", self.name))) }
     }
 
     fn judge<R: Request>(

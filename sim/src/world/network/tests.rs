@@ -77,7 +77,7 @@ async fn cuts_are_undone_one_by_one() {
     let network = network(Link::default());
     let (a, b) = (bind(&network, A), bind(&network, B));
     network.partition(&[A], &[B]);
-    network.mend(A, B);
+    network.fix(A, B);
     send(&a, B, b"through", None);
     send(&b, A, b"lost", None);
     assert_eq!(receive_all(&b).await, [b"through"]);

@@ -73,15 +73,15 @@ async fn a_panic_in_a_blocking_job_is_a_panic_of_the_task_that_waits_for_it() {
 async fn a_worker_that_panics_fails_its_owner_and_runs_no_further_job() {
     for panics_in_delivery in [false, true] {
         let scope = new_scope();
-        let lane = scope.lane(TASK);
+        let worker = scope.worker(TASK);
 
         if panics_in_delivery {
-            lane.post(|| (), |()| bug());
+            worker.post(|| (), |()| bug());
         } else {
-            lane.post(bug, |()| ());
+            worker.post(bug, |()| ());
         }
 
-        assert_eq!(lane.run(|| 7).await, Err(Killed));
+        assert_eq!(worker.run(|| 7).await, Err(Killed));
         assert_eq!(failure_of(&scope).await, "the task scrub panicked: on purpose");
     }
 }

@@ -130,7 +130,7 @@ fn every_command_to_copy_is_valid() {
         Problem::SingleCopies,
         Problem::QuotasNearlyFull(1),
         Problem::SnapshotsLate(1),
-        Problem::CodingHeldBack(dfs_core::erasure::CodingObstacle::Room),
+        Problem::CodingHeldBack(dfs_core::erasure::CodingObstacle::Space),
         Problem::ParityDisputed(vec![node]),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Unconfirmed),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Differs),

@@ -192,10 +192,10 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
         assert_eq!(machine.remove_directory(4, marked, false), refused);
     }
     // The trash is no way around.
-    let door = machine.inode("home/mallory/outer/door");
+    let interface = machine.inode("home/mallory/outer/door");
     machine.remove_directory(5, "home/mallory/outer/door", false).unwrap();
-    assert_eq!(machine.link(door, "team/door").map(drop), refused);
-    machine.link(door, "home/mallory/door").unwrap();
+    assert_eq!(machine.link(interface, "team/door").map(drop), refused);
+    machine.link(interface, "home/mallory/door").unwrap();
     machine.once(move_of("home/mallory/plain", "team/plain")).unwrap();
 
     assert_eq!(machine.once(quota("home/mallory")).map(drop), denied("mallory", Right::Manage, "home"));

@@ -17,8 +17,8 @@ pub struct ObjectRows {
     with_parts: BTreeSet<MultipartId>,
     made_of_parts: BTreeSet<CommitNumber>,
     /// What the index must say about each older version and part, and what it says.
-    roles: BTreeMap<InodeId, KeeperRole>,
-    indexed: BTreeMap<InodeId, KeeperRole>,
+    roles: BTreeMap<InodeId, ReferenceRole>,
+    indexed: BTreeMap<InodeId, ReferenceRole>,
     /// True if the index may lack rows.
     is_indexing: bool,
     given_up: BTreeSet<CommitNumber>,
@@ -36,7 +36,7 @@ impl ObjectRows {
                     KeptItem::File(id) => {
                         self.kept.push(id);
                         let version = if row.is_null { ObjectVersion::Null } else { ObjectVersion::Id(number) };
-                        self.roles.insert(id, KeeperRole::OlderVersion(version));
+                        self.roles.insert(id, ReferenceRole::OlderVersion(version));
                     }
                     KeptItem::Marker { marked, .. } => self.charged.push(marked),
                 }
@@ -49,7 +49,7 @@ impl ObjectRows {
             }
             StateRecord::EndedMultipart(_, id) => assert!(self.uploads.insert(id) && self.ended.insert(id)),
             StateRecord::Part((upload, number), id) => {
-                self.roles.insert(id, KeeperRole::Part(upload, number as u16));
+                self.roles.insert(id, ReferenceRole::Part(upload, number as u16));
                 self.with_parts.insert(upload);
                 self.kept.push(id);
             }
@@ -79,9 +79,10 @@ impl Tables {
         assert!(rows.made_of_parts.is_subset(&versions) && rows.given_up.is_subset(&versions));
         assert!(rows.indexed.iter().all(|(id, role)| rows.roles.get(id) == Some(role)), "wrong rows in the index");
         // Nobody asks for the parts of an upload that has ended.
-        let is_open = |role: &KeeperRole| !matches!(role, KeeperRole::Part(upload, _) if rows.ended.contains(upload));
+        let is_open =
+            |role: &ReferenceRole| !matches!(role, ReferenceRole::Part(upload, _) if rows.ended.contains(upload));
         let is_complete = rows.roles.iter().all(|(id, role)| rows.indexed.contains_key(id) || !is_open(role));
-        assert!(is_complete || rows.is_indexing || !level.has(Behaviour::IndexesKeepers), "the index lacks rows");
+        assert!(is_complete || rows.is_indexing || !level.has(Behaviour::IndexesReferences), "the index lacks rows");
         let marked = self.inodes.iter().filter(|(_, it)| it.directory().is_some_and(|state| state.marks.is_bucket));
         assert!(marked.map(|(id, _)| id).eq(rows.buckets.keys()));
         assert_eq!(rows.owned, 2 * rows.buckets.len());

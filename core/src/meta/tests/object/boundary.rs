@@ -139,14 +139,14 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
 }
 
 #[test]
-fn a_deletion_needs_the_right_room_for_its_marker_and_a_free_name_for_an_older_version() {
+fn a_deletion_needs_the_right_space_for_its_marker_and_a_free_name_for_an_older_version() {
     let mut bucket = Bucket::versioned();
     bucket.put("a", 1);
     let marker = bucket.delete("a", None).unwrap();
     bucket.put("a/b", 2);
     assert_eq!(bucket.delete("a", marker), Err(BucketRefusal::Conflict("a".into())));
     bucket.machine.as_admin(|machine| machine.set_quota("pics", super::super::quota::files(1)));
-    assert_eq!(bucket.delete("none", None), Err(BucketRefusal::NoRoom));
+    assert_eq!(bucket.delete("none", None), Err(BucketRefusal::NoSpace));
 
     let grant = PolicyGrant { below: Some(name("open")), principal: user("bob"), rights: Right::Write.into() };
     let bob = bucket.machine.add_signer("bob");

@@ -21,7 +21,7 @@ fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> Objec
 }
 
 #[test]
-fn no_door_no_clock_and_no_recovery_ends_a_retention_early() {
+fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     let mut bucket = Bucket::locked(Some((RetentionMode::Compliance, RetentionPeriod::Days(2))));
     bucket.machine.signer = None;
     let file = bucket.machine.upload("pics/a", 1);

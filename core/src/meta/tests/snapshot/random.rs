@@ -113,7 +113,7 @@ impl Run {
         }
     }
 
-    /// Once the trash is empty, exactly the blobs of files and of snapshots are stored, and each has a keeper.
+    /// Once the trash is empty, exactly the blobs of files and of snapshots are stored, and each has a reference.
     fn check_blobs(&mut self) {
         self.machine.expire_all();
         let live = self.machine.contents("");
@@ -128,7 +128,7 @@ impl Run {
             needed.into_iter().all(|blob| !self
                 .machine
                 .access()
-                .find_keepers(&FindKeepers { blob })
+                .find_references(&FindReferences { blob })
                 .unwrap()
                 .is_empty())
         );

@@ -33,7 +33,7 @@ impl Defects {
     }
 
     /// Makes defective ranges readable again that are completely overwritten, as disks do.
-    pub fn mend(&mut self, inode: usize, written: Range<usize>) {
+    pub fn fix(&mut self, inode: usize, written: Range<usize>) {
         self.ranges.retain(|(file, defect)| *file != inode || defect.start < written.start || written.end < defect.end);
     }
 }
@@ -57,7 +57,7 @@ impl Machine {
     }
 
     /// Makes everything readable again.
-    pub fn mend_disk(&self) {
+    pub fn fix_disk(&self) {
         self.0.lock().defects = Defects::default();
     }
 }

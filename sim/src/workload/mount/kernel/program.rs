@@ -6,7 +6,7 @@ use super::Kernel;
 use crate::check::verdict::AnyError;
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
 use crate::workload::mount::call::{Call, Descriptor, Reply};
-use crate::workload::mount::door::mount;
+use crate::workload::mount::interface::mount;
 use dfs_client::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};

@@ -11,7 +11,7 @@ use crate::world::random::Random;
 use dfs_core::limit::PURGE_DELAY_MS;
 use std::time::Duration;
 
-/// Name of the promise that an open file keeps its bytes after its last name was removed.
+/// Name of the guarantee that an open file keeps its bytes after its last name was removed.
 pub const OPEN_FILES_STAY: &str = "open-files-stay";
 
 /// Number of writes to a file without a name. Together their pauses outlast the purge.

@@ -1,25 +1,28 @@
 //! Tests that the model refuses wrong results.
 
-use super::Door::{Client, MountA, MountB};
+use super::Interface::{Client, MountA, MountB};
 use super::*;
 
-fn after(calls: &[(Door, Call)]) -> Model {
+fn after(calls: &[(Interface, Call)]) -> Model {
     let mut model = Model::new();
-    for (door, call) in calls {
-        model.check(*door, call, &Ok(Reply::Done)).unwrap();
+    for (interface, call) in calls {
+        model.check(*interface, call, &Ok(Reply::Done)).unwrap();
     }
     model
 }
 
-/// Returns those of some contents that a door may read in the file `/f`. "missing" stands for `ENOENT`.
-fn readable(model: &mut Model, door: Door) -> Vec<&'static str> {
+/// Returns those of some contents that an interface may read in the file `/f`. "missing" stands for `ENOENT`.
+fn readable(model: &mut Model, interface: Interface) -> Vec<&'static str> {
     let result = |text: &'static str| if text == "missing" { Err(Errno::NOENT) } else { Ok(Reply::Bytes(text.into())) };
     let read = Call::ReadFile("/f".into());
-    ["missing", "", "a", "ab", "b"].into_iter().filter(|text| model.check(door, &read, &result(text)).is_ok()).collect()
+    ["missing", "", "a", "ab", "b"]
+        .into_iter()
+        .filter(|text| model.check(interface, &read, &result(text)).is_ok())
+        .collect()
 }
 
 #[test]
-fn other_doors_see_at_least_what_was_synced() {
+fn other_interfaces_see_at_least_what_was_synced() {
     let calls = [
         Call::Open(0, "/f".into(), Access::APPEND),
         Call::Write(0, 0, "a".into()),
@@ -35,7 +38,7 @@ fn other_doors_see_at_least_what_was_synced() {
 }
 
 #[test]
-fn other_doors_see_what_an_idle_writer_has_written() {
+fn other_interfaces_see_what_an_idle_writer_has_written() {
     let calls = [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Idle];
     assert_eq!(readable(&mut after(&calls.map(|call| (MountA, call))), MountB), ["a"]);
 }

@@ -1,0 +1,13 @@
+//! The bytes of each kind of reference, for `du --keepers` and `df --keepers`.
+
+use crate::view::table::Table;
+use dfs_client::report::ReferenceUsageReport;
+use dfs_core::unit::ByteCount;
+
+pub fn table(sums: &[ReferenceUsageReport]) -> Table<5> {
+    let mut table = Table::new([">STORED", ">COUNT", "KEPT BY", "IN QUOTAS", "NAME"]);
+    for sum in sums {
+        table.row([&ByteCount(sum.stored_bytes), &sum.count, &sum.words, &sum.quota, &sum.name]);
+    }
+    table
+}

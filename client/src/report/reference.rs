@@ -1,0 +1,53 @@
+//! The part of a report that identifies a reference: the file, older version or other item that keeps bytes stored.
+
+use dfs_core::wire::metadata::ReferenceRole;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The kind of a reference, and what tells it apart from others of the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ReferenceReport {
+    /// What it is: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
+    #[serde(rename = "keeper")]
+    pub reference: Option<&'static str>,
+    /// The S3 version id of an older version.
+    pub version_id: Option<String>,
+    /// The S3 upload id of a part.
+    pub upload_id: Option<String>,
+    /// The number of a part.
+    pub part: Option<u16>,
+    /// A session that keeps a held file.
+    pub session: Option<u64>,
+}
+
+impl From<ReferenceRole> for ReferenceReport {
+    fn from(role: ReferenceRole) -> ReferenceReport {
+        let report = ReferenceReport { reference: Some(role.kind().key()), ..ReferenceReport::default() };
+        match role {
+            ReferenceRole::OlderVersion(version) => ReferenceReport { version_id: Some(version.to_string()), ..report },
+            ReferenceRole::Part(upload, part) => {
+                ReferenceReport { upload_id: Some(upload.to_string()), part: Some(part), ..report }
+            }
+            ReferenceRole::Held(session) => ReferenceReport { session: Some(session.0), ..report },
+            ReferenceRole::File
+            | ReferenceRole::Trash
+            | ReferenceRole::Displaced
+            | ReferenceRole::Upload
+            | ReferenceRole::Snapshot => report,
+        }
+    }
+}
+
+/// One line of the output of `give-up`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GiveUpReport {
+    /// The whole name.
+    pub name: String,
+    /// The reference.
+    #[serde(flatten)]
+    pub reference: ReferenceReport,
+    /// Number of its chunks without a live replica.
+    pub unavailable_chunks: u64,
+    /// What has become of it: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
+    pub result: Option<&'static str>,
+}

@@ -1,0 +1,297 @@
+//! Reads the [references](crate::model::ReferenceKind) of blobs from the state, and names them.
+//!
+//! A blob records only the versions that use it. Which kind of reference a version is follows from where its file is now.
+
+use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
+use super::requester::Requester;
+use super::trash::RemovalGrace;
+use super::{description, inodes};
+use crate::id::{BlobNumber, InodeId, Revision};
+use crate::meta::blob::uses::BlobUsers;
+use crate::meta::cluster::query;
+use crate::meta::record::{
+    BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion, Retention, TrashKey,
+    UploadRecord, VersionId, VersionLayout, VersionRecord,
+};
+use crate::meta::state::PAST_GIVEN_UP;
+use crate::meta::state::{BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS};
+use crate::meta::table::{StateError, StateReader};
+use crate::model::{
+    BlobReference, FileTarget, ObjectLock, ObjectVersion, ReferenceId, ReferenceKind, ReferenceRole, Right, Rights,
+};
+use crate::name::FileName;
+
+/// The record that keeps a blob.
+pub enum ReferenceRecord {
+    /// The current version of this file.
+    Current(InodeId, InodeRecord),
+    /// A version that this file had before.
+    Old(InodeId, OldVersion),
+    /// An open upload, and its blob.
+    Upload(UploadRecord, BlobRecord),
+    /// A file in a snapshot.
+    Past(PastFile),
+}
+
+impl ReferenceRecord {
+    /// Reads a version, if it still has a record.
+    pub fn of_version(
+        view: &dyn StateReader,
+        VersionId { inode, created }: VersionId,
+    ) -> Result<Option<ReferenceRecord>, StateError> {
+        match INODES.get(view, inode)?.filter(|file| file.version().is_some_and(|version| version.created == created)) {
+            Some(file) => Ok(Some(ReferenceRecord::Current(inode, file))),
+            None => Ok(OLD_VERSIONS.get(view, (inode, created))?.map(|old| ReferenceRecord::Old(inode, old))),
+        }
+    }
+
+    /// Reads a version that a blob has recorded as its user.
+    pub fn of_user(view: &dyn StateReader, user: VersionId) -> Result<ReferenceRecord, StateError> {
+        Ok(ReferenceRecord::of_version(view, user)?.ok_or_else(|| OLD_VERSIONS.damaged((user.inode, user.created)))?)
+    }
+
+    /// Returns the version, unless this is an upload.
+    pub fn version(&self) -> Option<&VersionRecord> {
+        match self {
+            ReferenceRecord::Current(_, file) | ReferenceRecord::Past(PastFile { record: file, .. }) => file.version(),
+            ReferenceRecord::Old(_, old) => Some(&old.version),
+            ReferenceRecord::Upload(..) => None,
+        }
+    }
+
+    /// Returns the number of copies that it asks for.
+    pub fn copies(&self) -> u8 {
+        match self {
+            ReferenceRecord::Current(_, file) | ReferenceRecord::Past(PastFile { record: file, .. }) => {
+                file.redundancy().map_or(0, |it| it.copies())
+            }
+            ReferenceRecord::Old(_, OldVersion { redundancy, .. })
+            | ReferenceRecord::Upload(_, BlobRecord { redundancy, .. }) => redundancy.copies(),
+        }
+    }
+
+    /// Returns the target by which rights on it are judged, unless this is an upload.
+    pub fn target(&self) -> Option<FileTarget> {
+        match self {
+            ReferenceRecord::Current(inode, _) => Some(FileTarget::Inode(*inode)),
+            ReferenceRecord::Past(file) => Some(FileTarget::Revision(file.revision())),
+            ReferenceRecord::Old(inode, old) => {
+                Some(FileTarget::Revision(Revision { inode: *inode, commit: old.version.commit }))
+            }
+            ReferenceRecord::Upload(..) => None,
+        }
+    }
+}
+
+/// A reference that exists now. Its bytes can be read, or will be when it is committed.
+pub struct FoundReference {
+    pub id: ReferenceId,
+    pub role: ReferenceRole,
+    pub record: ReferenceRecord,
+    /// The object of an older version or part. Absent if it is from level 1 and not indexed yet; it then counts as an older version.
+    pub kept: Option<KeptAs>,
+}
+
+impl FoundReference {
+    /// Reads a reference. Returns `None` if it does not exist, or has expired.
+    pub fn read(
+        view: &dyn StateReader,
+        grace: &RemovalGrace,
+        id: ReferenceId,
+    ) -> Result<Option<FoundReference>, StateError> {
+        let record = match id {
+            ReferenceId::Version(inode, created) | ReferenceId::Displaced(inode, created) => {
+                ReferenceRecord::of_version(view, VersionId { inode, created })?
+            }
+            ReferenceId::Snapshot(inode, commit) => {
+                PastFile::of_revision(view, Revision { inode: inode.in_snapshots(), commit })?
+                    .map(ReferenceRecord::Past)
+            }
+            ReferenceId::Upload(number) => {
+                let Some(blob) = BLOBS.get(view, number)? else { return Ok(None) };
+                let BlobState::Open(open) = &blob.state else { return Ok(None) };
+                Some(ReferenceRecord::Upload(UPLOADS.referred(view, open.nonce)?, blob))
+            }
+        };
+        record.map_or(Ok(None), |record| FoundReference::classify(view, grace, id, record))
+    }
+
+    fn classify(
+        view: &dyn StateReader,
+        grace: &RemovalGrace,
+        id: ReferenceId,
+        record: ReferenceRecord,
+    ) -> Result<Option<FoundReference>, StateError> {
+        let removed = |key: TrashKey| {
+            let role = if key.retention == Retention::Brief { ReferenceRole::Displaced } else { ReferenceRole::Trash };
+            (!grace.is_over(key)).then_some(role)
+        };
+        let held = |inode| -> Result<_, StateError> {
+            Ok(CLAIMS.get(view, inode)?.and_then(|claims| claims.0.into_keys().next()).map(ReferenceRole::Held))
+        };
+        let mut kept = None;
+        let role = match &record {
+            ReferenceRecord::Upload(..) => Some(ReferenceRole::Upload),
+            ReferenceRecord::Past(_) => Some(ReferenceRole::Snapshot),
+            ReferenceRecord::Old(_, old) => removed(old.trash),
+            ReferenceRecord::Current(inode, file) => match &file.place {
+                InodePlace::Root | InodePlace::Linked { .. } => Some(ReferenceRole::File),
+                InodePlace::Held(_) => held(*inode)?,
+                InodePlace::Trash(key) => match key.retention {
+                    Retention::Grace if !grace.is_over(*key) => Some(ReferenceRole::Trash),
+                    Retention::Grace | Retention::Brief | Retention::Purged => held(*inode)?.or(removed(*key)),
+                    Retention::Expired => None,
+                },
+                InodePlace::Kept(_) => {
+                    kept = KEPT_AS.get(view, *inode)?;
+                    let numbered = file.version().filter(|it| it.object.as_ref().is_some_and(|it| it.has_id));
+                    let version = numbered.map_or(ObjectVersion::Null, |it| ObjectVersion::Id(it.created));
+                    Some(kept.as_ref().map_or(ReferenceRole::OlderVersion(version), |kept| kept.role))
+                }
+            },
+        };
+        let role = role.map(|role| if let ReferenceId::Displaced(..) = id { ReferenceRole::Displaced } else { role });
+        Ok(role.map(|role| FoundReference { id, role, record, kept }))
+    }
+
+    /// Returns true if an administrator has given it up.
+    pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
+        let Some(version) = self.record.version() else { return Ok(false) };
+        if let ReferenceRecord::Past(file) = &self.record {
+            return PAST_GIVEN_UP.contains(view, (file.snapshot.root, version.created));
+        }
+        let can_be = match self.role.kind() {
+            // Giving up moves an unlocked version to the trash. If it is here, it has been restored and is no longer given up.
+            ReferenceKind::File | ReferenceKind::OlderVersion | ReferenceKind::Part => {
+                version.object.as_ref().is_some_and(|object| object.lock != ObjectLock::default())
+            }
+            ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => true,
+            ReferenceKind::Upload | ReferenceKind::Snapshot => false,
+        };
+        Ok(can_be && GIVEN_UP.contains(view, version.created)?)
+    }
+
+    /// Returns the rights of `requester` where the reference is, or was last.
+    pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
+        match &self.record {
+            ReferenceRecord::Current(inode, file) => requester.at_first_name(view, *inode, file),
+            ReferenceRecord::Old(inode, old) => {
+                let now = inodes::get(view, *inode)?.map(|file| requester.at_first_name(view, *inode, &file));
+                Ok(now.unwrap_or(Ok(Rights::ALL))? & requester.on_old_version(view, old)?)
+            }
+            ReferenceRecord::Past(file) => file.rights(view, requester),
+            ReferenceRecord::Upload(upload, _) => requester.below(view, &upload.marked),
+        }
+    }
+
+    /// Returns the whole name that the reference has, had or will get. A nameless file is named by its number in its nearest marked directory.
+    pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
+        let (inode, file) = match &self.record {
+            ReferenceRecord::Upload(upload, _) => return Ok(upload.name.clone()),
+            ReferenceRecord::Past(file) => return file.name(view),
+            ReferenceRecord::Old(inode, old) => return description::name_of_old(view, *inode, old),
+            ReferenceRecord::Current(inode, file) => (*inode, file),
+        };
+        if let Some(KeptAs { bucket, key, .. }) = &self.kept
+            && let Some(name) = BUCKETS.get(view, *bucket)?.and_then(|it| it.name.directory().join(key).ok())
+        {
+            return Ok(name);
+        }
+        let name = description::name_of(view, inode, file)?;
+        if file.links() > 0 || name != FileName::of_nameless(inode) {
+            return Ok(name);
+        }
+        number_in(view, &super::mark::of_inode(view, inode, file)?, name)
+    }
+
+    /// Describes the reference. It gets only a number as its name if `requester` may not list it.
+    pub fn describe(&self, view: &dyn StateReader, requester: &Requester) -> Result<BlobReference, StateError> {
+        let name = match self.id {
+            _ if self.rights(view, requester)?.has(Right::List) => self.name(view)?,
+            ReferenceId::Version(inode, _) | ReferenceId::Displaced(inode, _) | ReferenceId::Snapshot(inode, _) => {
+                FileName::of_nameless(inode)
+            }
+            ReferenceId::Upload(blob) => FileName::of_upload(blob),
+        };
+        Ok(BlobReference { name, role: self.role, id: self.id })
+    }
+
+    /// Returns true if it keeps this blob.
+    pub fn keeps(&self, view: &dyn StateReader, blob: BlobNumber) -> Result<bool, StateError> {
+        if let ReferenceRecord::Past(file) = &self.record {
+            return file.keeps(view, blob);
+        }
+        let Some(version) = self.record.version() else { return Ok(self.id == ReferenceId::Upload(blob)) };
+        let is_displaced = matches!(self.id, ReferenceId::Displaced(..));
+        Ok(match version.layout {
+            VersionLayout::Whole(own) => own == blob && !is_displaced,
+            VersionLayout::Extents(_) => {
+                SHARES.get(view, (version.created, blob))?.is_some_and(|share| (share.current == 0) == is_displaced)
+            }
+        })
+    }
+}
+
+/// Puts the number of a file below the nearest of these directories that is still in the tree.
+fn number_in(view: &dyn StateReader, marked: &MarkedDirectories, number: FileName) -> Result<FileName, StateError> {
+    for directory in &marked.0 {
+        if let Some(link) = inodes::get(view, *directory)?.as_ref().and_then(InodeRecord::first_link) {
+            return Ok(description::whole_name(view, link)?.join(number.as_bytes()).unwrap_or(number));
+        }
+    }
+    Ok(number)
+}
+
+/// Reads the references of a blob one after the other.
+pub struct BlobReferences {
+    blob: BlobNumber,
+    is_open: bool,
+    users: BlobUsers,
+    /// The first files that have the blob in live extents, which snapshots may read.
+    edited: Vec<InodeId>,
+    /// The remaining files in snapshots. They are read after all users.
+    past: Option<std::vec::IntoIter<PastFile>>,
+}
+
+impl BlobReferences {
+    pub fn of(blob: BlobNumber, record: &BlobRecord) -> BlobReferences {
+        BlobReferences {
+            blob,
+            is_open: matches!(record.state, BlobState::Open(_)),
+            users: BlobUsers::of(blob, record),
+            edited: Vec::new(),
+            past: None,
+        }
+    }
+
+    pub fn next(&mut self, view: &dyn StateReader, grace: &RemovalGrace) -> Result<Option<FoundReference>, StateError> {
+        if std::mem::take(&mut self.is_open) {
+            return FoundReference::read(view, grace, ReferenceId::Upload(self.blob));
+        }
+        while let Some(user @ VersionId { inode, created }) = self.users.next(view)? {
+            let record = ReferenceRecord::of_user(view, user)?;
+            let has_extents = record.version().is_some_and(|it| matches!(it.layout, VersionLayout::Extents(_)));
+            let is_displaced = has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|it| it.current == 0);
+            self.edited.extend((has_extents && self.edited.len() < PAST_USES_READ_MAX).then_some(inode));
+            let id = if is_displaced {
+                ReferenceId::Displaced(inode, created)
+            } else {
+                ReferenceId::Version(inode, created)
+            };
+            if let Some(found) = FoundReference::classify(view, grace, id, record)? {
+                return Ok(Some(found));
+            }
+        }
+        if self.past.is_none() && *query::counters(view)?.snapshot_roots > 0 {
+            self.past = Some(past_file::references_of(view, self.blob, &self.edited)?.into_iter());
+        }
+        Ok(self.past.as_mut().and_then(Iterator::next).map(FoundReference::from))
+    }
+}
+
+impl From<PastFile> for FoundReference {
+    fn from(file: PastFile) -> FoundReference {
+        let id = ReferenceId::Snapshot(file.inode, file.snapshot.number);
+        FoundReference { id, role: ReferenceRole::Snapshot, record: ReferenceRecord::Past(file), kept: None }
+    }
+}

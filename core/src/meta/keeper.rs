@@ -1,6 +1,0 @@
-//! What operators do with the keepers of bytes: list them, change their copies, and give them up.
-
-pub mod blobs;
-pub mod copies;
-pub mod give_up;
-pub mod listing;

@@ -1,0 +1,55 @@
+//! Second copies on one host.
+
+use super::*;
+
+/// Three hosts with three nodes each: 1 to 3, 4 to 6, and 7 to 9. The last host is dead. `change` gets the id of each node.
+fn hosts(change: impl Fn(u64, NodeFacts) -> NodeFacts) -> KnownNodes {
+    let node = |node: u64| {
+        let health = if node > 6 { Health::Dead } else { Health::Alive };
+        (NodeId(node), change(node, NodeFacts { domains: Domains([0, 0, node.div_ceil(3)]), health, ..alive() }))
+    };
+    (1..=9).map(node).collect()
+}
+
+/// Returns the hosts that get a copy of a chunk that has waited for some time, and why other copies wait.
+fn planned(nodes: &KnownNodes, holders: &[u64], waited: Duration) -> (Vec<u64>, Vec<WaitReason>) {
+    let (group, _) = group(1, vec![chunk(1, 0, &holders.iter().copied().map(on).collect::<Vec<_>>())]);
+    let plan = plan_for(&[(group, HOUR - waited)], nodes, &mut OrderLeases::default());
+    (copies(&plan).iter().map(|(_, _, copy)| copy.target.0.div_ceil(3)).collect(), reasons(&plan))
+}
+
+#[test]
+fn a_second_copy_on_a_host_is_made_late_and_only_with_plenty_of_space() {
+    let empty = hosts(|_, facts| facts);
+    assert_eq!(planned(&empty, &[1, 4, 7], HOUR / 60), (vec![], vec![WaitReason::HostAwaited]));
+    assert_eq!(planned(&empty, &[1, 4, 7], HOUR).0.len(), 1);
+    let half_full = hosts(|_, facts| NodeFacts { chunk_bytes: facts.available_bytes, ..facts });
+    assert_eq!(planned(&half_full, &[1, 4, 7], HOUR), (vec![], vec![WaitReason::HostsTooFull]));
+    assert_eq!(planned(&half_full, &[1, 2, 7], Duration::ZERO), (vec![2], vec![]), "another host does not wait");
+}
+
+#[test]
+fn a_single_copy_gets_a_second_one_on_its_host_at_once() {
+    let one_left = hosts(|node, facts| if node > 3 { NodeFacts { health: Health::Dead, ..facts } } else { facts });
+    assert_eq!(planned(&one_left, &[1, 4, 7], Duration::ZERO), (vec![1], vec![WaitReason::HostAwaited]));
+}
+
+#[test]
+fn a_drain_does_not_bring_all_copies_onto_one_host() {
+    let draining = hosts(|node, facts| match node {
+        4..=6 => NodeFacts { mode: NodeMode::Draining, ..facts },
+        _ => facts,
+    });
+    assert_eq!(planned(&draining, &[1, 4, 7], HOUR), (vec![1], vec![WaitReason::NoTarget]));
+    assert_eq!(planned(&draining, &[1, 2, 4], HOUR), (vec![], vec![WaitReason::NoTarget]));
+}
+
+#[test]
+fn the_only_copy_on_a_second_host_is_not_surplus_even_if_it_is_unreachable() {
+    let nodes = hosts(|node, facts| NodeFacts { is_reachable: node != 4, ..facts });
+    let view = ClusterView { nodes: &nodes, listened: true, now: HOUR, time: ClusterTime(0) };
+    let (mut balancer, copies) =
+        (Balancer::default(), [1, 2, 3, 4].map(|node| CopyFacts { verified: true, ..on(node) }));
+    balancer.choose_surplus(&group(1, vec![chunk(1, 0, &copies)]).0, &view);
+    assert_eq!(copies.map(|copy| balancer.hand_out(copy.node).len()), [0, 0, 1, 0]);
+}

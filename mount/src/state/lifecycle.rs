@@ -1,0 +1,248 @@
+//! The [`Lifecycle`] of a file in a mount: its states, and every step from one to another.
+//!
+//! | from | event | to |
+//! |---|---|---|
+//! | `New`, `Nameless` | a commit, or another machine has created the name | `Stored` |
+//! | `New` | it loses its name | `Nameless` |
+//! | `Stored` | a program opens it for writing, in a bucket with versioning | `Published` |
+//! | `Published` | a change | `Draft` |
+//! | `Draft` | the commit of `close` or `fsync` | `Published` |
+//! | `Draft`, `Published` | it loses its name | `Abandoned` |
+//! | `Published`, `Abandoned` | the last writer closes it | `Stored`, or `Nameless` if it was never stored |
+//!
+//! No match in this file has a wildcard, so a new state does not compile until it has an answer to each question.
+
+use dfs_client::{FilePath, FileRevision};
+use std::sync::Arc;
+
+/// Whether and how an inode is stored in the cluster. This decides where its next commit goes.
+#[derive(Debug)]
+pub enum Lifecycle {
+    /// A directory. The cluster has it from its creation on.
+    Directory,
+    /// A file that was created here. Its first commit gives it its name.
+    New(NewFile),
+    /// A file that is not stored and has no name. It is stored only to free memory, or to be linked.
+    Nameless,
+    /// A file of the cluster. Commits change it in place.
+    Stored(Arc<FileRevision>),
+    /// The next version of a file in a bucket with versioning. Only this mount has it under its name.
+    Draft(Draft),
+    /// A version that programs have open for writing. Their next change begins a draft for this name.
+    Published(FilePath, Arc<FileRevision>),
+    /// A draft that was unlinked or has lost changes. It is never published.
+    Abandoned(DraftBase),
+}
+
+#[derive(Debug)]
+pub struct NewFile {
+    pub path: FilePath,
+    /// True if it was created with `O_EXCL`.
+    pub is_exclusive: bool,
+    /// True if its creator has opened it for reading.
+    pub is_readable: bool,
+}
+
+#[derive(Debug)]
+pub struct Draft {
+    pub path: FilePath,
+    pub origin: DraftOrigin,
+    pub base: DraftBase,
+}
+
+/// How a draft has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DraftOrigin {
+    /// A program has created the file. If another machine creates the name first, this becomes `Changed`.
+    Created,
+    /// A program has created the file, and set its mode or owner while the name was free. The draft keeps both.
+    CreatedAndAdjusted,
+    /// A program has created the file with `O_EXCL`, so the name must be free.
+    CreatedExclusively,
+    /// A program has changed a version that had the name in the cluster.
+    Changed,
+}
+
+/// The stored content to which the pending changes of a draft apply.
+#[derive(Clone, Debug)]
+pub enum DraftBase {
+    Empty,
+    /// A version. Its bytes never change.
+    Version(Arc<FileRevision>),
+    /// An inode without a name, which commits change in place.
+    Staged(Arc<FileRevision>),
+}
+
+/// Who knows the name of an inode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Naming<'a> {
+    /// The cluster has its names, if there are any.
+    Cluster,
+    /// Only this mount has it under this name, until a commit.
+    Pending(&'a FilePath),
+    /// It has no name, and no commit gives it one.
+    Absent,
+}
+
+impl DraftBase {
+    fn content(&self) -> Option<&Arc<FileRevision>> {
+        match self {
+            DraftBase::Empty => None,
+            DraftBase::Version(content) | DraftBase::Staged(content) => Some(content),
+        }
+    }
+
+    fn with_content(self, content: Arc<FileRevision>) -> DraftBase {
+        match self {
+            DraftBase::Empty | DraftBase::Version(_) => DraftBase::Version(content),
+            DraftBase::Staged(_) => DraftBase::Staged(content),
+        }
+    }
+}
+
+impl Lifecycle {
+    /// Returns the stored content of a file.
+    pub fn content(&self) -> Option<&Arc<FileRevision>> {
+        match self {
+            Lifecycle::Directory | Lifecycle::New(_) | Lifecycle::Nameless => None,
+            Lifecycle::Stored(content) | Lifecycle::Published(_, content) => Some(content),
+            Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => base.content(),
+        }
+    }
+
+    pub fn naming(&self) -> Naming<'_> {
+        match self {
+            Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => Naming::Cluster,
+            Lifecycle::New(NewFile { path, .. }) | Lifecycle::Draft(Draft { path, .. }) => Naming::Pending(path),
+            Lifecycle::Nameless | Lifecycle::Abandoned(_) => Naming::Absent,
+        }
+    }
+
+    /// Returns true if the cluster cannot describe the file yet, so that no request about it is needed.
+    pub fn is_local(&self) -> bool {
+        match self {
+            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Draft(_) => true,
+            Lifecycle::Abandoned(base) => base.content().is_none(),
+            Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => false,
+        }
+    }
+
+    /// Returns true if other machines can change the same inode concurrently.
+    pub fn is_shared(&self) -> bool {
+        match self {
+            Lifecycle::Directory | Lifecycle::Stored(_) => true,
+            Lifecycle::New(new) => !new.is_exclusive,
+            Lifecycle::Nameless | Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => false,
+        }
+    }
+
+    /// Returns true if changes go to a draft. Such a file can become another inode with each commit.
+    pub fn is_versioned(&self) -> bool {
+        match self {
+            Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => true,
+            Lifecycle::Directory | Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => false,
+        }
+    }
+
+    /// Returns the name of the version that a draft replaces.
+    pub fn replaced_path(&self) -> Option<&FilePath> {
+        match self {
+            Lifecycle::Draft(draft) => (draft.origin == DraftOrigin::Changed).then_some(&draft.path),
+            Lifecycle::Directory
+            | Lifecycle::New(_)
+            | Lifecycle::Nameless
+            | Lifecycle::Stored(_)
+            | Lifecycle::Published(..)
+            | Lifecycle::Abandoned(_) => None,
+        }
+    }
+
+    /// Changes what a draft expects of its name.
+    pub fn set_draft_origin(&mut self, origin: DraftOrigin) {
+        if let Lifecycle::Draft(draft) = self {
+            draft.origin = origin;
+        }
+    }
+
+    /// Adopts the file's committed content, as the cluster has reported it.
+    pub(super) fn handle_content(&mut self, content: Arc<FileRevision>) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::Directory => lifecycle,
+            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => Lifecycle::Stored(content),
+            Lifecycle::Draft(draft) => Lifecycle::Draft(Draft { base: draft.base.with_content(content), ..draft }),
+            Lifecycle::Published(path, _) => Lifecycle::Published(path, content),
+            Lifecycle::Abandoned(base) => Lifecycle::Abandoned(base.with_content(content)),
+        });
+    }
+
+    /// Handles a commit of this mount, with its result. For a draft, `has_published` is false if the commit only staged it.
+    pub(super) fn handle_commit(&mut self, content: Arc<FileRevision>, has_published: bool) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::Directory => lifecycle,
+            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => Lifecycle::Stored(content),
+            Lifecycle::Draft(draft) if !has_published => {
+                Lifecycle::Draft(Draft { base: DraftBase::Staged(content), ..draft })
+            }
+            Lifecycle::Draft(Draft { path, .. }) | Lifecycle::Published(path, _) => Lifecycle::Published(path, content),
+            Lifecycle::Abandoned(_) => Lifecycle::Abandoned(DraftBase::Staged(content)),
+        });
+    }
+
+    /// Handles a change of the bytes by a program.
+    pub(super) fn handle_change(&mut self) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::Published(path, version) => {
+                Lifecycle::Draft(Draft { path, origin: DraftOrigin::Changed, base: DraftBase::Version(version) })
+            }
+            Lifecycle::Directory
+            | Lifecycle::New(_)
+            | Lifecycle::Nameless
+            | Lifecycle::Stored(_)
+            | Lifecycle::Draft(_)
+            | Lifecycle::Abandoned(_) => lifecycle,
+        });
+    }
+
+    /// Handles the loss of the name under which this mount writes the file.
+    pub fn handle_unlinked(&mut self) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::New(_) => Lifecycle::Nameless,
+            Lifecycle::Draft(draft) => Lifecycle::Abandoned(draft.base),
+            Lifecycle::Published(_, version) => Lifecycle::Abandoned(DraftBase::Version(version)),
+            Lifecycle::Directory | Lifecycle::Nameless | Lifecycle::Stored(_) | Lifecycle::Abandoned(_) => lifecycle,
+        });
+    }
+
+    /// Handles the opening of a version for writing. `path` is its name.
+    pub(super) fn handle_version_opened(&mut self, path: FilePath) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::Stored(content)
+            | Lifecycle::Abandoned(DraftBase::Version(content) | DraftBase::Staged(content)) => {
+                Lifecycle::Published(path, content)
+            }
+            Lifecycle::Directory
+            | Lifecycle::New(_)
+            | Lifecycle::Nameless
+            | Lifecycle::Draft(_)
+            | Lifecycle::Published(..) => lifecycle,
+            Lifecycle::Abandoned(DraftBase::Empty) => lifecycle,
+        });
+    }
+
+    /// Handles the end of all writers and of all pending changes. A draft stays until it is published.
+    pub(super) fn handle_closed(&mut self) {
+        self.step(|lifecycle| match lifecycle {
+            Lifecycle::Published(_, version) => Lifecycle::Stored(version),
+            Lifecycle::Abandoned(base) => base.content().cloned().map_or(Lifecycle::Nameless, Lifecycle::Stored),
+            Lifecycle::Directory
+            | Lifecycle::New(_)
+            | Lifecycle::Nameless
+            | Lifecycle::Stored(_)
+            | Lifecycle::Draft(_) => lifecycle,
+        });
+    }
+
+    fn step(&mut self, next: impl FnOnce(Lifecycle) -> Lifecycle) {
+        *self = next(std::mem::replace(self, Lifecycle::Nameless));
+    }
+}

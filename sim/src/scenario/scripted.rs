@@ -1,0 +1,283 @@
+//! Scenarios: short scripted tests. Each scenario shows one guarantee, or tests one safeguard that random faults seldom
+//! trigger.
+//!
+//! A scenario is an async function of a `Stage`. At the end of a scenario all faults are undone, the cluster must become
+//! healthy, and every file and invariant is checked. The number in a scenario's sentence is that of the guarantee in
+//! `docs/GUARANTEES.md`.
+
+mod certificates;
+mod crowds;
+mod disks;
+mod downloads;
+mod guards;
+mod health;
+mod history;
+mod hosts;
+mod interrupted;
+mod locks;
+mod member_copies;
+mod member_disks;
+mod members;
+mod metadata;
+pub mod mount_panics;
+mod mounts;
+mod names;
+mod node_panics;
+mod objects;
+mod operators;
+mod packets;
+mod placement;
+mod problems;
+mod random_writes;
+mod references;
+mod repair;
+mod retirements;
+mod settings;
+mod slowness;
+pub mod space;
+mod stopping;
+mod stores;
+mod tenants;
+mod upgrades;
+mod uploads;
+mod write_back;
+
+use crate::check::final_checks::check_every_file;
+use crate::check::verdict::Verdict;
+use crate::cluster::inspect::InspectionDepth;
+use crate::cluster::test_cluster::TestCluster;
+use crate::cluster::{Cluster, ClusterShape, Shutdown};
+use crate::scenario::alive_tasks;
+use crate::scenario::stage::Stage;
+use crate::workload::checked_user::{CheckedUser, SharedRecords};
+use crate::workload::objects::GATEWAYS;
+use crate::workload::tenants::TENANTS;
+use crate::world::SimWorld;
+use dfs_core::format::FormatLevel;
+use dfs_core::id::Role;
+use dfs_core::settings::ClusterSettings;
+use futures_util::future::{FutureExt, LocalBoxFuture};
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+type Script = dyn for<'a> Fn(&'a Stage<'_>) -> LocalBoxFuture<'a, ()>;
+
+/// A short scripted test, and the cluster that it needs.
+pub struct ScriptedScenario {
+    name: &'static str,
+    sentence: &'static str,
+    shape: ClusterShape,
+    beginning: Beginning,
+    large_chunks: bool,
+    /// The format level that the cluster is created with.
+    level: FormatLevel,
+    nodes_per_host: u64,
+    known_metadata: &'static [&'static [u64]],
+    script: Box<Script>,
+}
+
+/// The state of the cluster at the first step of a scenario.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Beginning {
+    Whole,
+    AtOnce,
+    WithoutStorage,
+}
+
+/// Creates a scripted test on a cluster with this many metadata and storage nodes.
+fn scripted(
+    name: &'static str,
+    metadata: u64,
+    storage: u64,
+    script: impl AsyncFn(&Stage<'_>) + Copy + 'static,
+) -> ScriptedScenario {
+    ScriptedScenario {
+        name,
+        sentence: "",
+        shape: ClusterShape::of(metadata, storage, 2),
+        beginning: Beginning::Whole,
+        large_chunks: false,
+        level: FormatLevel::NEWEST,
+        nodes_per_host: 1,
+        known_metadata: &[],
+        script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
+    }
+}
+
+const fn kib(count: u64) -> u64 {
+    count * 1024
+}
+
+const fn mib(count: u64) -> u64 {
+    count * 1024 * 1024
+}
+
+const fn milliseconds(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+impl ScriptedScenario {
+    /// Returns all scenarios (scripted tests).
+    #[must_use]
+    pub fn all() -> Vec<ScriptedScenario> {
+        [
+            metadata::all(),
+            members::all(),
+            history::all(),
+            member_copies::all(),
+            member_disks::all(),
+            locks::all(),
+            names::all(),
+            mounts::all(),
+            mount_panics::all(),
+            write_back::all(),
+            random_writes::all(),
+            uploads::all(),
+            interrupted::all(),
+            crowds::all(),
+            downloads::all(),
+            slowness::all(),
+            packets::all(),
+            health::all(),
+            settings::all(),
+            disks::all(),
+            stores::all(),
+            space::all(),
+            operators::all(),
+            retirements::all(),
+            placement::all(),
+            hosts::all(),
+            problems::all(),
+            stopping::all(),
+            repair::all(),
+            guards::all(),
+            node_panics::all(),
+            tenants::all(),
+            objects::all(),
+            references::all(),
+            upgrades::all(),
+            certificates::all(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
+    }
+
+    /// Finds the scenario (scripted test) with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<ScriptedScenario> {
+        ScriptedScenario::all().into_iter().find(|scripted| scripted.name == name)
+    }
+
+    /// Sets the sentence that says what the scenario shows.
+    fn shows(self, sentence: &'static str) -> ScriptedScenario {
+        ScriptedScenario { sentence, ..self }
+    }
+
+    /// Lets the scenario begin before all nodes have joined the cluster.
+    fn begins_at_once(self) -> ScriptedScenario {
+        ScriptedScenario { beginning: Beginning::AtOnce, ..self }
+    }
+
+    /// Lets the scenario begin before any storage node has started.
+    fn begins_without_storage(self) -> ScriptedScenario {
+        ScriptedScenario { beginning: Beginning::WithoutStorage, ..self }
+    }
+
+    /// Makes the scenario upload files in large chunks, which nodes write in several pieces.
+    fn large_chunks(self) -> ScriptedScenario {
+        ScriptedScenario { large_chunks: true, ..self }
+    }
+
+    /// Keeps the cluster at the format level of 0.1.0, as before `upgrade finalize`.
+    fn at_first_level(self) -> ScriptedScenario {
+        ScriptedScenario { level: FormatLevel::FIRST, ..self }
+    }
+
+    /// Puts this many consecutive storage nodes on each host.
+    fn nodes_per_host(self, nodes_per_host: u64) -> ScriptedScenario {
+        ScriptedScenario { nodes_per_host, ..self }
+    }
+
+    /// Makes the metadata nodes take snapshots after at least this many log entries.
+    fn snapshots_every(mut self, entries: u64) -> ScriptedScenario {
+        self.shape.snapshot_entries = entries;
+        self
+    }
+
+    /// Adds machines for the users who are no administrators.
+    fn with_tenants(mut self) -> ScriptedScenario {
+        self.shape.tenants = &TENANTS;
+        self
+    }
+
+    /// Makes the authority a root, from which the scenario gives the cluster an issuer.
+    fn with_root(mut self) -> ScriptedScenario {
+        self.shape.has_root = true;
+        self
+    }
+
+    /// Adds machines for S3 gateways.
+    fn with_gateways(mut self) -> ScriptedScenario {
+        self.shape.gateways = GATEWAYS;
+        self
+    }
+
+    /// Adds one user for each list. The user knows only the metadata nodes in that list. Numbers of these users start
+    /// at 3.
+    fn users_who_know(self, known_metadata: &'static [&'static [u64]]) -> ScriptedScenario {
+        ScriptedScenario { known_metadata, ..self }
+    }
+
+    /// Returns the name that selects this scenario (a scenario with fixed steps) on the command line.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Describes in one sentence what the scenario shows.
+    #[must_use]
+    pub fn sentence(&self) -> &'static str {
+        self.sentence
+    }
+
+    /// Runs the scenario, which is a scenario with fixed steps.
+    ///
+    /// # Errors
+    /// A step fails, or an invariant or guarantee does not hold.
+    pub async fn play(&self, world: &mut SimWorld) -> Verdict {
+        let before = alive_tasks();
+        let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
+        cluster.share_hosts(self.nodes_per_host);
+        for member in cluster.members_mut() {
+            member.build.levels.newest = self.level;
+            if member.name().role == Role::Metadata || self.beginning != Beginning::WithoutStorage {
+                member.start().await?;
+            }
+        }
+        let replication = u8::try_from(self.shape.storage.min(3))?;
+        cluster.initialise(0, ClusterSettings { replication, ..ClusterSettings::default() }).await?;
+        let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
+        let shared = SharedRecords { large_chunks_every: self.large_chunks.then_some(1), ..shared };
+        let works: Vec<CheckedUser<'_>> =
+            users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, shared: &shared }).collect();
+        let cluster = TestCluster::new(world, cluster, &users);
+        if self.beginning == Beginning::Whole {
+            cluster.until_whole(&users[1]).await?;
+        }
+        let cluster = Mutex::new(cluster);
+        let stage = Stage::new(&cluster, &works);
+        stage.run((self.script)(&stage)).await?;
+        drop(stage);
+        let mut cluster = cluster.into_inner();
+        cluster.recover_all().await?;
+        cluster.until_whole(&users[1]).await?;
+        check_every_file(works[1]).await?;
+        cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
+        cluster.end(users, before, Shutdown::PowerCut).await
+    }
+}

@@ -1,0 +1,117 @@
+//! Scenarios about a cluster that signs and renews its certificates.
+
+use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{PowerCut, Stop};
+use crate::scenario::stage::Nodes::{Follower, Leader, Metadata, Storage};
+use dfs_core::wire::metadata::Health;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("three-years", 3, 4, three_years)
+            .with_root()
+            .shows("Certificates renew themselves for three years, and machines that were off for six months come back (162)."),
+        scripted("off-for-a-year", 3, 4, off_for_a_year)
+            .with_root()
+            .shows("Metadata nodes sign their own expired certificates, and the recovery key renews that of a storage node (162)."),
+        scripted("renewed-ahead", 3, 3, renewed_ahead)
+            .with_root()
+            .shows("A certificate that was signed while a clock was months ahead works when the clock is right again (162)."),
+        scripted("rotation", 3, 4, rotation)
+            .with_root()
+            .shows("The issuer is replaced during an upload, and nodes that were off meanwhile come back (163)."),
+        scripted("rotation-missed", 3, 3, rotation_missed)
+            .with_root()
+            .shows("A metadata node that was off during a rotation forms a majority with one that was not (163)."),
+        scripted("rotation-lost", 3, 3, rotation_lost)
+            .with_root()
+            .shows("A rotation also replaces an issuer that is newer than the restored backup (163)."),
+    ]
+}
+
+async fn begin(stage: &Stage<'_>) {
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.upload("first", kib(300)).await;
+}
+
+async fn three_years(stage: &Stage<'_>) {
+    begin(stage).await;
+    // The machines are switched off just before their first renewal.
+    stage.pass_days(119).await;
+    let off = [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
+    stage.pass_days(183).await;
+    for node in off {
+        stage.recover(node).await;
+    }
+    stage.until_whole().await;
+    for year in 2..=3 {
+        // These outages begin at other ages of the certificates.
+        stage.pass_days(215).await;
+        stage.inject(Stop, Storage(year)).await;
+        stage.pass_days(183).await;
+        // Open connections would hide a certificate that new ones refuse.
+        stage.blackout().await;
+        stage.recover_all().await;
+        stage.until_whole().await;
+        stage.upload(&format!("later-{year}"), kib(100)).await;
+    }
+}
+
+async fn off_for_a_year(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.inject(Stop, Storage(1)).await;
+    stage.inject(Stop, Metadata(3)).await;
+    stage.pass_days(380).await;
+    stage.recover_all().await;
+    stage.expect_health_for(seconds(20), Storage(1), &[Health::Dead]).await;
+    stage.renew_with_root(Storage(1)).await;
+    stage.until_whole().await;
+    stage.until_renewed().await;
+}
+
+async fn renewed_ahead(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.renew_with_clock_ahead(Follower, 200).await;
+    stage.blackout().await;
+    stage.recover_all().await;
+    stage.until_whole().await;
+}
+
+async fn rotation(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.inject(PowerCut, Storage(1)).await;
+    stage.inject(PowerCut, Follower).await;
+    for round in 0..2 {
+        stage.wait(seconds(5)).await;
+        let upload = stage.upload(&format!("during-{round}"), mib(6)).spawn();
+        stage.rotate_issuer().await;
+        upload.await;
+        stage.until_renewed().await;
+    }
+    stage.recover_all().await;
+    stage.within(seconds(20)).until_whole().await;
+    stage.until_renewed().await;
+}
+
+async fn rotation_missed(stage: &Stage<'_>) {
+    begin(stage).await;
+    let off = stage.inject(PowerCut, Follower).await;
+    stage.wait(seconds(5)).await;
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.inject(PowerCut, Leader).await;
+    stage.recover(off).await;
+    stage.read_back("first").await;
+}
+
+async fn rotation_lost(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.until_whole().await;
+    let backup = stage.read_backup().await;
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.read_back("first").await;
+    stage.recover_backup(Metadata(1), &backup).await;
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+}

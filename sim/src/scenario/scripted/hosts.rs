@@ -1,0 +1,172 @@
+//! Scenarios about hosts with several storage nodes, which fail together.
+
+use super::space::minutes;
+use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut, SlowLink, StallingDisk, Unplug};
+use crate::scenario::stage::Nodes::{Host, Storage};
+use dfs_core::health::Severity;
+use dfs_core::repair::WaitReason;
+use dfs_core::settings::SettingKey::{BackupIntervalMs, HostRepairDelayMs, WriteDomainsMax};
+use dfs_core::wire::metadata::{ClusterSummary, Health};
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("host-lost", 1, 6, host_lost).nodes_per_host(2).large_chunks().shows(
+            "Files that were written while one host was down and one was slow survive the loss of the third (107).",
+        ),
+        scripted("one-host-left", 1, 6, one_host_left)
+            .nodes_per_host(2)
+            .shows("One of three hosts acknowledges nothing unless a setting allows it, and the status says so (107)."),
+        scripted("one-zone-left", 1, 6, one_zone_left).shows("One of three zones acknowledges nothing (107)."),
+        scripted("single-host", 1, 3, single_host)
+            .nodes_per_host(3)
+            .shows("A cluster on one host is healthy, and says what it does not survive (107)."),
+        scripted("host-dead", 1, 6, host_dead)
+            .nodes_per_host(2)
+            .shows("While a host reboots, the others get no second copies (108)."),
+        scripted("host-reboots", 1, 8, host_reboots)
+            .nodes_per_host(2)
+            .shows("A host that reboots is one problem, and nothing is copied. One that stays away is repaired."),
+        scripted("two-hosts-away", 1, 8, two_hosts_away)
+            .nodes_per_host(2)
+            .shows("Repair does not wait for a host if a chunk cannot lose another one."),
+        scripted("backups-spread", 1, 6, backups_spread)
+            .nodes_per_host(2)
+            .shows("The backups of the metadata are on different hosts (109)."),
+        scripted("growth", 1, 3, growth).with_root().begins_without_storage().shows(
+            "A cluster grows from one disk to three hosts. No upload fails, and all files get their copies (160).",
+        ),
+        scripted("unequal-disks", 1, 3, unequal_disks).shows("The usable space is that of the smaller disks (110)."),
+    ]
+}
+
+fn has(status: &ClusterSummary, kind: &str) -> bool {
+    status.problems.iter().any(|problem| problem.kind().name() == kind)
+}
+
+async fn host_lost(stage: &Stage<'_>) {
+    stage.inject(PowerCut, Host(3)).await;
+    stage.inject(SlowLink, Host(2)).await;
+    stage.upload("early", mib(3)).await;
+    stage.expect_health(Host(3), Health::Dead).await;
+    for (name, bytes) in [("a", mib(4)), ("b", kib(500)), ("c", 100)] {
+        stage.upload(name, bytes).await;
+    }
+    stage.inject(EmptyDisk, Host(1)).await;
+    for name in ["early", "a", "b", "c"] {
+        stage.read_back(name).await;
+    }
+}
+
+async fn host_reboots(stage: &Stage<'_>) {
+    stage.upload_many("file", 20, 100).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(minutes(4)).await;
+    let waits = |status: &ClusterSummary| {
+        let is_one_problem = has(status, "host_down") && !has(status, "storage_nodes_degraded");
+        is_one_problem && status.repair.held_back.keys().eq([&WaitReason::HostAway]) && status.repair.copies_made == 0
+    };
+    stage.expect_status("repair waits", waits).await;
+    // The disks return one after the other.
+    stage.recover(Storage(7)).await;
+    stage.wait(seconds(40)).await;
+    stage.recover(Storage(8)).await;
+    stage.expect_status("nothing was copied", |status| status.is_healthy() && status.repair.copies_made == 0).await;
+    // The repair delay must start again, although the first absence has used half of it.
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(minutes(4)).await;
+    stage.expect_status("repair waits again", waits).await;
+    stage.wait(minutes(2)).await;
+    stage
+        .expect_status("the host is repaired", |status| {
+            status.repair.chunks_below == 0 && status.repair.copies_made > 0
+        })
+        .await;
+}
+
+async fn two_hosts_away(stage: &Stage<'_>) {
+    stage.upload_many("file", 20, 100).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, Host(3)).await;
+    stage.inject(PowerCut, Host(4)).await;
+    stage.wait(seconds(60)).await;
+    let is_safe = |status: &ClusterSummary| status.repair.copies_made > 0 && !has(status, "chunks_with_last_copy");
+    stage.expect_status("the last copies are copied", is_safe).await;
+}
+
+async fn one_host_left(stage: &Stage<'_>) {
+    stage.inject(Unplug, Host(3)).await;
+    stage.inject(StallingDisk, Host(2)).await;
+    stage.upload_many("slow", 20, 100).await;
+    stage.inject(PowerCut, Host(2)).await;
+    // The leader does not know yet that the second host is down.
+    stage.upload("early", kib(300)).refused("needs 2 hosts").await;
+    stage.upload("small", 100).refused("needs 2 hosts").await;
+    stage.expect_status("uploads are refused", |status| has(status, "uploads_refused")).await;
+    stage.change_settings(&[(WriteDomainsMax, 1)]).await;
+    stage.upload("risky", kib(300)).await;
+    let warns = |status: &ClusterSummary| has(status, "write_domains_lowered") && !has(status, "uploads_refused");
+    stage.expect_status("the setting is a warning", warns).await;
+}
+
+async fn one_zone_left(stage: &Stage<'_>) {
+    for node in 1..=6 {
+        stage.move_to_zone(Storage(node), node.div_ceil(2)).await;
+    }
+    for (node, file) in [(6, "a"), (5, "b"), (4, "c")] {
+        stage.inject(PowerCut, Storage(node)).await;
+        stage.upload(file, kib(300)).await;
+    }
+    stage.inject(PowerCut, Storage(3)).await;
+    stage.upload("d", kib(300)).refused("needs 2 zones").await;
+}
+
+async fn single_host(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    let is_noted = |status: &ClusterSummary| {
+        has(status, "few_hosts") && status.problems.iter().all(|problem| problem.severity() == Severity::Notice)
+    };
+    stage.expect_status("the host is only a notice", is_noted).await;
+}
+
+async fn host_dead(stage: &Stage<'_>) {
+    stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    stage.inject(PowerCut, Host(3)).await;
+    stage.expect_health(Host(3), Health::Dead).await;
+    stage.upload("b", kib(300)).await;
+    stage.wait(minutes(2)).await;
+    stage.expect_copies_at_most("b", 2).await;
+    let waits = |status: &ClusterSummary| status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10);
+    stage.expect_status("all chunks wait for the host", waits).await;
+    stage.recover(Host(3)).await;
+    stage.expect_copies("b", 3).await;
+}
+
+async fn backups_spread(stage: &Stage<'_>) {
+    stage.change_settings(&[(BackupIntervalMs, 20_000)]).await;
+    stage.wait(minutes(3)).await;
+    stage.inject(EmptyDisk, Host(1)).await;
+    stage.expect_health(Host(1), Health::Dead).await;
+    stage.expect_status("two backups are left", |status| status.backups == 2).await;
+}
+
+async fn unequal_disks(stage: &Stage<'_>) {
+    for (node, bytes) in [(1, mib(700)), (2, mib(700)), (3, mib(4096))] {
+        stage.leave_space(Storage(node), bytes).await;
+    }
+    stage.upload("a", kib(300)).await;
+    stage.wait(seconds(10)).await;
+    let is_limited = |status: &ClusterSummary| {
+        (mib(600)..=mib(800)).contains(&status.usable.free_bytes) && status.usable.limited_by.len() == 2
+    };
+    stage.expect_status("two disks limit the space", is_limited).await;
+}
+
+async fn growth(stage: &Stage<'_>) {
+    stage.rotate_issuer().await;
+    stage.found_with_one_disk().await;
+    stage.grow_during_uploads().await;
+}

@@ -1,0 +1,121 @@
+//! Scenarios about metadata nodes that return as older copies of themselves, or run twice.
+
+use super::{ScriptedScenario, Stage, kib, milliseconds, scripted, seconds};
+use crate::cluster::fault::FaultKind::{Cloned, Crash, OlderDisk, PowerCut, Stop};
+use crate::scenario::stage::Nodes::{self, Leader, Metadata};
+use dfs_core::wire::metadata::ClusterSummary;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("old-copy-of-follower", 3, 3, old_follower)
+            .shows("A metadata node that lacks entries that it has acknowledged loses its vote, and joins again (68)."),
+        scripted("old-copy-of-leader", 3, 3, old_leader)
+            .shows("An older copy of the metadata leader follows the next leader, and nothing is lost (68)."),
+        scripted("old-copy-after-blackout", 3, 3, old_copy_after_blackout)
+            .shows("An older copy does not help to elect a node that lacks entries, if all nodes start together (68)."),
+        scripted("clone-of-follower", 3, 3, clone_of_follower)
+            .shows("A second process of a metadata node gets no vote, and the status names it (68)."),
+        scripted("clone-of-leader", 3, 3, clone_of_leader)
+            .shows("A second process of the metadata leader gets no vote, and the status names it (68)."),
+        scripted("clone-comes-first", 3, 3, clone_comes_first)
+            .shows("A metadata node that returns after a clone has taken its place gets no vote (68)."),
+    ]
+}
+
+/// Returns the leader and the two other metadata nodes.
+pub(super) async fn roles(stage: &Stage<'_>) -> [Nodes; 3] {
+    let leader = stage.leader().await;
+    let mut nodes = [1, 2, 3].map(Metadata);
+    nodes.sort_by_key(|node| *node != leader);
+    nodes
+}
+
+/// Returns true if the status has a problem of this kind.
+pub(super) fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
+    status.problems.iter().any(|problem| problem.kind().name() == kind)
+}
+
+async fn expect_second_process(stage: &Stage<'_>) {
+    let is_named = |status: &ClusterSummary| {
+        has_problem(status, "metadata_node_runs_twice") && !has_problem(status, "metadata_nodes_degraded")
+    };
+    stage.expect_status("a metadata node runs twice", is_named).await;
+}
+
+async fn old_follower(stage: &Stage<'_>) {
+    let [_, old, other] = roles(stage).await;
+    stage.snapshot(old).await;
+    stage.upload_many("acknowledged", 5, 10).await;
+    stage.until_whole().await;
+    let number = stage.log_number(old).await;
+    stage.inject(OlderDisk, old).await;
+    stage.recover(old).await;
+    stage.within(seconds(3)).expect_new_log(old, number).await;
+    stage.until_whole().await;
+    stage.inject(Crash, other).await;
+    stage.upload("later", kib(100)).within(seconds(5)).await;
+}
+
+async fn old_leader(stage: &Stage<'_>) {
+    let [old, other, _] = roles(stage).await;
+    stage.snapshot(old).await;
+    stage.upload_many("acknowledged", 5, 10).await;
+    stage.inject(OlderDisk, old).await;
+    stage.recover(old).await;
+    stage.until_whole().await;
+    stage.inject(Crash, other).await;
+    stage.upload("later", kib(100)).await;
+}
+
+async fn old_copy_after_blackout(stage: &Stage<'_>) {
+    let [complete, old, behind] = roles(stage).await;
+    stage.snapshot(old).await;
+    stage.inject(Stop, behind).await;
+    stage.upload_many("acknowledged", 5, 10).await;
+    stage.inject(PowerCut, complete).await;
+    stage.inject(OlderDisk, old).await;
+    stage.recover(old).await;
+    stage.recover(behind).await;
+    stage.wait(milliseconds(700)).await;
+    stage.recover(complete).await;
+    stage.until_whole().await;
+    stage.read_back("acknowledged/4").await;
+}
+
+async fn clone_of_follower(stage: &Stage<'_>) {
+    let [_, cloned, other] = roles(stage).await;
+    let number = stage.log_number(cloned).await;
+    stage.within(seconds(3)).inject(Cloned, cloned).await;
+    expect_second_process(stage).await;
+    let responds = |status: &ClusterSummary| status.metadata_responding == 3;
+    stage.expect_status_for(seconds(5), "the first process stays the member", responds).await;
+    stage.inject(Crash, other).await;
+    stage.upload("a", kib(100)).within(seconds(2)).await;
+    stage.expect_log_number(cloned, number).await;
+}
+
+async fn clone_of_leader(stage: &Stage<'_>) {
+    let leader = stage.leader().await;
+    let number = stage.log_number(leader).await;
+    stage.snapshot(leader).await;
+    stage.upload("a", kib(100)).await;
+    stage.start_clone(leader).await;
+    expect_second_process(stage).await;
+    stage.upload("b", kib(100)).within(seconds(2)).await;
+    stage.expect_log_number(leader, number).await;
+}
+
+async fn clone_comes_first(stage: &Stage<'_>) {
+    let [_, cloned, _] = roles(stage).await;
+    let number = stage.log_number(cloned).await;
+    stage.inject(Stop, cloned).await;
+    stage.snapshot(cloned).await;
+    stage.start_clone(cloned).await;
+    stage.upload("a", kib(100)).await;
+    stage.wait(seconds(10)).await;
+    stage.recover(cloned).await;
+    stage.within(seconds(3)).expect_new_log(cloned, number).await;
+    expect_second_process(stage).await;
+    stage.inject(Crash, Leader).await;
+    stage.upload("b", kib(100)).await;
+}

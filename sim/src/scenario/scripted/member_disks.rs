@@ -1,0 +1,89 @@
+//! Scenarios about metadata nodes whose disks hang, or damage the snapshot file.
+
+use super::member_copies::{has_problem, roles};
+use super::{ScriptedScenario, Stage, kib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{EmptyDisk, HungSync, RottenSnapshot, SlowSync};
+use crate::scenario::stage::Nodes::{AllMetadata, Follower};
+use dfs_core::id::NodeName;
+use dfs_core::settings::SettingKey::BackupIntervalMs;
+use dfs_core::wire::metadata::ClusterSummary;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("hung-leader-disk", 3, 3, hung_leader)
+            .shows("A metadata leader whose fsync does not return hands over, and the status names it (69)."),
+        scripted("hung-follower-disk", 3, 3, hung_follower)
+            .shows("The status names a metadata node whose fsync does not return (69)."),
+        scripted("stuck-log-is-not-healthy", 3, 3, stuck_log)
+            .shows("The status is never healthy for long while the log of a metadata node stays behind (69)."),
+        scripted("slow-disks-keep-leader", 3, 3, slow_disks)
+            .shows("A metadata leader whose fsync is slow stays the leader (69)."),
+        scripted("rotten-snapshot-backups", 3, 3, rotten_backups)
+            .snapshots_every(100)
+            .shows("A damaged snapshot of the metadata is replaced, and backups continue (72)."),
+        scripted("rotten-snapshot-joins", 3, 3, rotten_joins)
+            .snapshots_every(100)
+            .shows("A damaged snapshot of the metadata is replaced, and a node with a new disk joins (67)."),
+    ]
+}
+
+async fn expect_hung_disk(stage: &Stage<'_>) {
+    let is_named =
+        |status: &ClusterSummary| has_problem(status, "metadata_disk_hangs") && status.metadata_responding == 2;
+    stage.within(seconds(10)).expect_status("a metadata disk hangs", is_named).await;
+    stage.wait(seconds(30)).await;
+    stage.expect_status_for(seconds(5), "it still hangs", is_named).await;
+    stage.upload("b", kib(100)).within(seconds(2)).await;
+}
+
+async fn hung_leader(stage: &Stage<'_>) {
+    let [leader, ..] = roles(stage).await;
+    stage.inject(HungSync, leader).await;
+    stage.upload("a", kib(100)).await;
+    stage.within(seconds(10)).expect_other_leader(leader).await;
+    expect_hung_disk(stage).await;
+    stage.recover(leader).await;
+    stage.within(seconds(10)).until_whole().await;
+}
+
+async fn hung_follower(stage: &Stage<'_>) {
+    stage.inject(HungSync, Follower).await;
+    stage.upload("a", kib(100)).await;
+    expect_hung_disk(stage).await;
+}
+
+/// The guarantee `status-is-honest` judges this after each step.
+async fn stuck_log(stage: &Stage<'_>) {
+    stage.inject(HungSync, Follower).await;
+    stage.upload("a", kib(100)).await;
+    for _ in 0..12 {
+        stage.wait(seconds(10)).await;
+    }
+}
+
+async fn slow_disks(stage: &Stage<'_>) {
+    let leader = stage.leader().await;
+    stage.inject(SlowSync, leader).await;
+    let uploads = stage.upload_many("many", 20, 10).spawn();
+    let stays = |status: &ClusterSummary| {
+        leader == NodeName::metadata(status.leader.node).into() && status.metadata_troubled.is_empty()
+    };
+    stage.expect_status_for(seconds(15), "the leader stays", stays).await;
+    uploads.await;
+}
+
+async fn rotten_backups(stage: &Stage<'_>) {
+    stage.churn("churn", 72).await;
+    stage.inject(RottenSnapshot, AllMetadata).await;
+    stage.change_settings(&[(BackupIntervalMs, 2_000)]).await;
+    stage.wait(seconds(10)).await;
+    stage.expect_status("there is a new backup", |status| status.backup_age_ms.is_some_and(|age| age < 3_000)).await;
+}
+
+async fn rotten_joins(stage: &Stage<'_>) {
+    stage.churn("churn", 72).await;
+    stage.inject(RottenSnapshot, AllMetadata).await;
+    let replaced = stage.inject(EmptyDisk, Follower).await;
+    stage.recover(replaced).await;
+    stage.within(seconds(15)).until_whole().await;
+}

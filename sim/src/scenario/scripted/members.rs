@@ -1,0 +1,171 @@
+//! Scenarios about metadata nodes that lose their disks, move, or have slow disks.
+
+use super::{ScriptedScenario, Stage, kib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, NewAddress, OlderDisk, PowerCut, SlowSync};
+use crate::scenario::stage::Nodes::{AllMetadata, Leader, Metadata};
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("metadata-disks-replaced", 3, 3, disks_replaced)
+            .shows("All disks of the metadata nodes are replaced one after the other, and nothing is lost (67)."),
+        scripted("empty-disk-votes-not", 3, 3, empty_disk_votes_not)
+            .shows("A metadata node with an empty disk does not help to elect a node that lacks entries (68)."),
+        scripted("members-agree", 3, 3, members_agree)
+            .shows("Metadata nodes agree after one lost its disk while another was down (68)."),
+        scripted("old-disk-returns", 3, 3, old_disk_returns)
+            .shows("The old disk of a metadata node returns after its replacement, and does no harm (68)."),
+        scripted("metadata-recovered", 3, 3, recovered).shows(
+            "The cluster is recovered from one metadata disk, and the old majority that returns does no harm (72).",
+        ),
+        scripted("metadata-moves", 3, 3, metadata_moves)
+            .shows("Metadata nodes that return at other addresses are found by the others and by clients (71)."),
+        scripted("metadata-disks-full", 3, 3, disks_full)
+            .shows("While the metadata disks are nearly full, new files are refused; reads and deletes work (55)."),
+        scripted("slow-elections", 3, 3, slow_elections)
+            .shows("Metadata nodes whose disks take up to a second for each operation elect a leader (69)."),
+    ]
+}
+
+async fn disks_replaced(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    let churn = stage.churn("churn", 184).spawn();
+    for node in [2, 3, 1] {
+        stage.inject(EmptyDisk, Metadata(node)).await;
+        stage.recover(Metadata(node)).await;
+        stage.until_whole().await;
+    }
+    churn.within(seconds(120)).await;
+    stage.read_back("a").await;
+}
+
+async fn empty_disk_votes_not(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.inject(PowerCut, Metadata(3)).await;
+    stage.upload_many("many", 5, 10).await;
+    stage.inject(EmptyDisk, Metadata(2)).await;
+    stage.inject(Crash, Metadata(1)).await;
+    stage.recover(Metadata(3)).await;
+    stage.recover(Metadata(2)).await;
+    stage.wait(seconds(10)).await;
+    stage.recover(Metadata(1)).await;
+    stage.until_whole().await;
+    stage.read_back("many/4").await;
+}
+
+async fn members_agree(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.inject(PowerCut, Metadata(2)).await;
+    stage.upload_many("window", 5, 10).await;
+    stage.inject(Crash, Metadata(1)).await;
+    stage.inject(EmptyDisk, Metadata(3)).await;
+    stage.recover(Metadata(2)).await;
+    stage.recover(Metadata(3)).await;
+    stage.wait(seconds(5)).await;
+    stage.recover(Metadata(1)).await;
+    stage.until_whole().await;
+    stage.upload_many("after", 5, 10).await;
+    for _ in 0..3 {
+        let former = stage.inject(Crash, Leader).await;
+        stage.expect_other_leader(former).await;
+        stage.read_back("window/4").await;
+        stage.read_back("after/4").await;
+        stage.recover(former).await;
+        stage.until_whole().await;
+    }
+}
+
+async fn old_disk_returns(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.snapshot(Metadata(2)).await;
+    stage.inject(EmptyDisk, Metadata(2)).await;
+    stage.recover(Metadata(2)).await;
+    stage.until_whole().await;
+    stage.upload("b", kib(100)).await;
+    stage.inject(OlderDisk, Metadata(2)).await;
+    stage.recover(Metadata(2)).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, Metadata(1)).await;
+    stage.read_back("b").await;
+}
+
+async fn recovered(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    stage.until_whole().await;
+    for node in [2, 3] {
+        stage.snapshot(Metadata(node)).await;
+        stage.inject(EmptyDisk, Metadata(node)).await;
+    }
+    stage.inject(Crash, Metadata(1)).await;
+    stage.recover_metadata(Metadata(1)).await;
+    stage.recover(Metadata(1)).await;
+    stage.read_back("a").await;
+    stage.upload("b", kib(300)).await;
+    for node in [2, 3] {
+        stage.inject(OlderDisk, Metadata(node)).await;
+        stage.recover(Metadata(node)).await;
+        stage.excuse(Metadata(node)).await;
+    }
+    for node in [2, 3] {
+        stage.expect_end(Metadata(node), "recovered without this node").await;
+    }
+    stage.read_back("b").await;
+    for node in [2, 3] {
+        stage.inject(EmptyDisk, Metadata(node)).await;
+        stage.recover(Metadata(node)).await;
+    }
+    stage.until_whole().await;
+    stage.inject(Crash, Metadata(1)).await;
+    stage.read_back("a").await;
+    stage.read_back("b").await;
+}
+
+async fn metadata_moves(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    for node in [1, 2, 3] {
+        stage.inject(NewAddress, Metadata(node)).await;
+        stage.recover(Metadata(node)).await;
+        stage.until_whole().await;
+        // Clients learn the addresses of the members when they search for a leader.
+        let former = stage.inject(Crash, Leader).await;
+        stage.upload(&format!("moved/{node}"), kib(100)).await;
+        stage.recover(former).await;
+        stage.until_whole().await;
+        stage.read_back("a").await;
+    }
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.upload("b", kib(100)).await;
+    stage.recover(former).await;
+}
+
+async fn disks_full(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.upload("b", kib(100)).await;
+    // One full disk does not matter.
+    stage.inject(FullDisk, Metadata(1)).await;
+    stage.wait(seconds(25)).await;
+    stage.upload("c", kib(100)).await;
+    stage.inject(FullDisk, Metadata(2)).await;
+    stage.inject(FullDisk, Metadata(3)).await;
+    stage.wait(seconds(25)).await;
+    stage.upload("d", kib(100)).refused("nearly full").await;
+    stage.read_back("a").await;
+    stage.delete("b").await;
+    stage.recover(AllMetadata).await;
+    stage.wait(seconds(25)).await;
+    stage.upload("d", kib(100)).await;
+}
+
+async fn slow_elections(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.inject(SlowSync, AllMetadata).await;
+    for _ in 0..2 {
+        let former = stage.inject(Crash, Leader).await;
+        stage.within(seconds(20)).expect_other_leader(former).await;
+        stage.recover(former).await;
+        stage.inject(SlowSync, former).await;
+    }
+    stage.within(seconds(5)).read("a").await;
+    stage.inject(PowerCut, AllMetadata).await;
+    stage.recover(AllMetadata).await;
+    stage.within(seconds(20)).read("a").await;
+}

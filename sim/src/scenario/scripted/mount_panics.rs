@@ -1,0 +1,210 @@
+//! Scenarios in which a background task of a mount panics, while a program has a lock and unstored bytes.
+
+use super::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
+use crate::cluster::fault::FaultKind::Crash;
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage};
+use crate::workload::mount::Call::{Close, Idle, Open, ReadFile, Sync, Write, WriteFile};
+use crate::workload::mount::{Access, Descriptor, LockCall, Program};
+use dfs_core::task::TaskName;
+use dfs_mount::Errno;
+use dfs_transport::world::Intensity;
+
+/// The tasks that these scenarios make panic. [`TaskName::Fuse`] needs a real kernel, and has an integration test.
+pub const MOUNT_TASKS: &[TaskName] = &[
+    TaskName::SessionRenewal,
+    TaskName::ClaimRetry,
+    TaskName::OpenFileCheck,
+    TaskName::CachedFileCheck,
+    TaskName::PageInvalidation,
+    TaskName::CacheTrim,
+    TaskName::WriteBack,
+    TaskName::FileMerges,
+    TaskName::FileStore,
+    TaskName::StreamUpload,
+    TaskName::Spill,
+    TaskName::FileRelease,
+    TaskName::FinalStore,
+];
+
+/// The tasks whose first panic fails the mount. Each has its own scenario.
+const FATAL_TASKS: &[TaskName] =
+    &[TaskName::FileStore, TaskName::StreamUpload, TaskName::Spill, TaskName::FileRelease, TaskName::FinalStore];
+
+const FLOCK: &LockCall = &LockCall::FLOCK;
+/// The descriptor of the file `locked`, which the panic must not harm.
+const LOCKED: Descriptor = 1;
+/// The descriptor of the file `victim`, on which the task works.
+const VICTIM: Descriptor = 2;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("mount-loops-panic", 1, 3, loops_panic)
+            .shows("A mount restarts each of its loops, keeps its locks, and stores its bytes."),
+        scripted("mount-jobs-panic", 1, 3, jobs_panic)
+            .shows("A restarted loop resumes the store and the unlock that its panic has interrupted."),
+        scripted("mount-renewal-keeps-panicking", 1, 3, renewal_keeps_panicking)
+            .shows("A mount that cannot renew its session stores its bytes and fails."),
+        scripted("mount-store-panics", 1, 3, store_panics)
+            .shows("A mount fails if a store panics during its commit, and does not append twice."),
+        scripted("mount-upload-panics", 1, 3, upload_panics)
+            .shows("A mount fails if a running upload panics, and stores its other files."),
+        scripted("mount-spill-panics", 1, 3, spill_panics)
+            .shows("A mount fails if the worker for temporary files panics, and stores the bytes in its memory."),
+        scripted("mount-release-panics", 1, 3, release_panics)
+            .shows("A mount fails if it cannot release a closed file, so that the file does not stay locked."),
+        scripted("mount-stop-panics", 1, 3, stop_panics)
+            .shows("A mount that panics while it stops reports that, and still stores its bytes."),
+        scripted("mount-fails-with-draft", 1, 3, fails_with_draft)
+            .shows("A failed mount does not publish a half-written version."),
+    ]
+}
+
+/// Starts a program in each mount. The first has locked one file and written `new` to it, and has opened another.
+async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
+    let [mut writer, mut observer] = stage.start_programs().await;
+    stage.execute(&mut writer, ["locked", "victim"].map(|name| WriteFile(name.into(), "old".into()))).await;
+    for program in [&mut writer, &mut observer] {
+        stage.execute(program, [Open(LOCKED, "locked".into(), Access::UPDATE)]).await;
+    }
+
+    stage.lock(&writer, LOCKED, FLOCK).await;
+    stage.execute(&mut writer, [Open(VICTIM, "victim".into(), Access::APPEND), Write(LOCKED, 0, "new".into())]).await;
+    [writer, observer]
+}
+
+/// Requires that the writer's mount stops because of `task`, hands over the locked file, and refuses further changes.
+async fn expect_failure<'s>(stage: &Stage<'s>, writer: &mut Program<'s>, observer: &mut Program<'s>, task: TaskName) {
+    stage.stop_failed_mount(writer, task).await;
+    stage.lock(observer, LOCKED, FLOCK).await;
+    stage.expect_text(observer, ReadFile("locked".into()), "new").await;
+
+    let mut newcomer = writer.spawn();
+    stage.execute(&mut newcomer, [Open(VICTIM, "victim".into(), Access::UPDATE)]).await;
+    stage.expect_error(&mut newcomer, [Write(VICTIM, 0, "late".into())], Errno::IO).await;
+    stage.fail_to_lock(&newcomer, VICTIM, FLOCK, Errno::IO).await;
+}
+
+async fn loops_panic(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let loops = MOUNT_TASKS.iter().filter(|task| !FATAL_TASKS.contains(task));
+
+    for (task, text) in loops.zip(["one", "two"].into_iter().cycle()) {
+        stage.execute(&mut writer, [Write(LOCKED, 0, text.into())]).await;
+        stage.restart_in_mount(&writer, *task).await;
+
+        // Wait for longer than a lease.
+        stage.wait(seconds(40)).await;
+        stage.fail_to_lock(&observer, LOCKED, FLOCK, Errno::AGAIN).await;
+        stage.expect_text(&mut observer, ReadFile("locked".into()), text).await;
+    }
+    stage.execute(&mut writer, [Close(LOCKED)]).await;
+}
+
+async fn jobs_panic(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+
+    // Without storage, the jobs that store and unlock the file keep running.
+    stage.inject(Crash, AllStorage).await;
+    stage.fail_to_lock(&writer, LOCKED, &FLOCK.unlock(), Errno::IO).await;
+    stage.wait(seconds(5)).await;
+    stage.restart_in_mount(&writer, TaskName::WriteBack).await;
+    stage.restart_in_mount(&writer, TaskName::ClaimRetry).await;
+
+    stage.recover(AllStorage).await;
+    stage.lock(&observer, LOCKED, &FLOCK.waiting(seconds(120))).await;
+    stage.expect_text(&mut observer, ReadFile("locked".into()), "new").await;
+
+    stage.execute(&mut writer, [Write(LOCKED, 0, "end".into()), Idle]).await;
+    stage.expect_text(&mut observer, ReadFile("locked".into()), "end").await;
+}
+
+async fn renewal_keeps_panicking(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    for _ in 0..Intensity::DEFAULT.restarts {
+        stage.restart_in_mount(&writer, TaskName::SessionRenewal).await;
+    }
+
+    stage.panic_in_mount(&writer, TaskName::SessionRenewal).await;
+    stage.until_mount_fails(&writer).await;
+    expect_failure(stage, &mut writer, &mut observer, TaskName::SessionRenewal).await;
+}
+
+async fn store_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let bystander = writer.spawn();
+    stage.execute(&mut writer, [Write(VICTIM, 0, "er".into())]).await;
+
+    // Hold the store between its upload and its commit, until the leader's replies get lost.
+    stage.lose_replies(AllStorage).await;
+    let panic_after_commit = async {
+        stage.wait(milliseconds(100)).await;
+        stage.lose_replies(AllMetadata).await;
+        stage.deliver_replies(AllStorage).await;
+        stage.wait(seconds(3)).await;
+        stage.expect_text(&mut observer, ReadFile("victim".into()), "older").await;
+        stage.panic_in_mount(&bystander, TaskName::FileStore).await;
+    };
+    tokio::join!(biased; stage.expect_error(&mut writer, [Sync(VICTIM)], Errno::IO), panic_after_commit);
+    stage.deliver_replies(AllMetadata).await;
+
+    expect_failure(stage, &mut writer, &mut observer, TaskName::FileStore).await;
+    stage.expect_text(&mut observer, ReadFile("victim".into()), "older").await;
+    stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;
+}
+
+async fn upload_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    stage.execute(&mut writer, [Write(VICTIM, 0, vec![1; mib(5) as usize].into())]).await;
+
+    stage.panic_in_mount(&writer, TaskName::StreamUpload).await;
+    stage.until_mount_fails(&writer).await;
+
+    expect_failure(stage, &mut writer, &mut observer, TaskName::StreamUpload).await;
+    stage.expect_text(&mut observer, ReadFile("victim".into()), "old").await;
+    stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;
+}
+
+async fn spill_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    stage.execute(&mut writer, [Close(VICTIM), Open(VICTIM, "victim".into(), Access::UPDATE)]).await;
+    stage.panic_in_mount(&writer, TaskName::Spill).await;
+
+    // Leave gaps, so that the bytes fill the memory instead of starting an upload.
+    let writes = (0..32).map(|index| Write(VICTIM, mib(2 * index), vec![1; mib(1) as usize].into()));
+    stage.expect_error(&mut writer, writes, Errno::IO).await;
+
+    expect_failure(stage, &mut writer, &mut observer, TaskName::Spill).await;
+    stage.execute(&mut writer, [Close(VICTIM)]).await;
+}
+
+async fn release_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+
+    // Unlike Linux, the simulated kernel passes on the error of a release.
+    stage.panic_in_mount(&writer, TaskName::FileRelease).await;
+    stage.expect_error(&mut writer, [Close(LOCKED)], Errno::IO).await;
+
+    expect_failure(stage, &mut writer, &mut observer, TaskName::FileRelease).await;
+}
+
+async fn stop_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+
+    stage.panic_in_mount(&writer, TaskName::FinalStore).await;
+    expect_failure(stage, &mut writer, &mut observer, TaskName::FinalStore).await;
+}
+
+async fn fails_with_draft(stage: &Stage<'_>) {
+    let [mut writer, _] = stage.start_programs().await;
+    let bucket = stage.keep_versions_of_programs().await;
+    stage
+        .execute(&mut writer, [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())])
+        .await;
+
+    stage.panic_in_mount(&writer, TaskName::FinalStore).await;
+    stage.stop_failed_mount(&writer, TaskName::FinalStore).await;
+
+    stage.expect_error(&mut writer, [Write(VICTIM, 4, "rest".into())], Errno::IO).await;
+    stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;
+    stage.expect_versions(bucket, 0).await;
+}

@@ -1,0 +1,197 @@
+//! Scenarios in which each background task of a node panics.
+
+use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{Crash, CutOff, EmptyDisk, Isolate};
+use crate::cluster::task_panic::{Reaction, reaction_to, tasks_of};
+use crate::scenario::stage::Nodes::{self, AllStorage, Follower, Holder, Leader, Storage};
+use dfs_core::id::Role;
+use dfs_core::settings::SettingKey;
+use dfs_core::task::TaskName::{self, *};
+use dfs_transport::world::Intensity;
+
+/// The tasks that small uploads do not start. Each has its own steps below.
+const OCCASIONAL_TASKS: [TaskName; 10] = [
+    ClusterId,
+    RepairScan,
+    CodingProgress,
+    AutomaticDrain,
+    Replication,
+    ReplicationTimer,
+    PeerProbe,
+    BackupFetch,
+    BackupCheck,
+    ChunkWrites,
+];
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("panics-in-the-leader", 3, 4, async |stage| panic_in_each_task(stage, Role::Metadata, Leader).await)
+            .with_root()
+            .shows(
+                "After a panic in any task of the leader, its actor restarts or the node exits with the reason (66).",
+            ),
+        scripted("panics-in-a-storage-node", 1, 4, async |stage| {
+            panic_in_each_task(stage, Role::Storage, Storage(1)).await
+        })
+        .with_root()
+        .shows("The same holds for a storage node (66)."),
+        scripted("panics-in-repair", 1, 5, panics_in_repair)
+            .shows("Lost replicas are replaced although the tasks that plan and make them panic (66)."),
+        scripted("panics-in-a-partition", 1, 3, panics_in_a_partition)
+            .shows("Pending replicas are made although the tasks that wait for their target panic (66)."),
+        scripted("panics-in-backups", 1, 3, panics_in_backups)
+            .shows("Backups of the metadata continue after a panic (66)."),
+        scripted("panic-in-coding", 1, 6, panic_in_coding).shows("Erasure coding continues after a panic (66)."),
+        scripted("panic-in-a-drain", 1, 4, panic_in_a_drain)
+            .shows("A disk that keeps failing is drained although the first attempt panics (66)."),
+        scripted("panic-while-joining", 3, 3, panic_while_joining)
+            .shows("A metadata node with a new disk joins although a task panics before it knows its cluster (66)."),
+        scripted("panic-while-writing", 1, 3, panic_while_writing)
+            .large_chunks()
+            .shows("An upload completes although the thread that writes a replica panics (66)."),
+        scripted("panics-in-a-client", 1, 3, panics_in_a_client)
+            .with_root()
+            .shows("A client has no supervisor, and restarts its background tasks itself (66)."),
+        scripted("endless-panics", 3, 3, endless_panics)
+            .shows("A node whose task keeps panicking exits with the reason (66)."),
+    ]
+}
+
+async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.upload("first", kib(300)).await;
+
+    // The exits come first, so that the repair at the end depends on actors that have restarted.
+    let tasks = tasks_of(role).into_iter().filter(|task| !OCCASIONAL_TASKS.contains(task));
+    let (fatal, others): (Vec<_>, Vec<_>) = tasks.partition(|task| reaction_to(*task) == Reaction::Exits);
+
+    for task in fatal {
+        let node = stage.inject_panic(task, nodes).await;
+        stage.upload_many(task.as_str(), 8, kib(20)).await;
+        stage.expect_panic(task, node).await;
+
+        stage.recover(node).await;
+        stage.until_whole().await;
+    }
+
+    // Each node becomes the primary of some chunks, and so opens its connections to the others.
+    stage.upload_many("more", 32, kib(20)).await;
+
+    // The second panic proves that the task runs again.
+    for task in others.into_iter().flat_map(|task| [task; 2]) {
+        let node = stage.inject_panic(task, nodes).await;
+        stage.overwrite("first", kib(20)).await;
+        stage.expect_panic(task, node).await;
+        stage.wait(Intensity::DEFAULT.within / 4).await;
+    }
+
+    let lost = stage.inject(Crash, Holder("first", 0, 1)).await;
+    stage.expect_repaired("first", 3, lost).await;
+}
+
+async fn panics_in_repair(stage: &Stage<'_>) {
+    stage.upload("file", kib(300)).await;
+
+    for (task, nodes) in [(RepairScan, Leader), (Replication, AllStorage)] {
+        let lost = stage.inject(Crash, Holder("file", 0, 0)).await;
+        let nodes = stage.inject_panic(task, nodes).await;
+        stage.expect_panic(task, nodes).await;
+
+        stage.expect_repaired("file", 3, lost).await;
+        stage.recover(lost).await;
+        stage.until_whole().await;
+        stage.overwrite("file", kib(300)).await;
+    }
+}
+
+async fn panics_in_a_partition(stage: &Stage<'_>) {
+    for task in [ReplicationTimer, PeerProbe] {
+        stage.inject_panic(task, AllStorage).await;
+        let target = stage.inject(CutOff, Storage(3)).await;
+        stage.upload(task.as_str(), kib(300)).await;
+        stage.expect_panic(task, AllStorage).await;
+
+        stage.recover(target).await;
+        stage.expect_copies(task.as_str(), 3).await;
+    }
+}
+
+async fn panics_in_backups(stage: &Stage<'_>) {
+    stage.change_settings(&[(SettingKey::BackupIntervalMs, 30_000)]).await;
+
+    // A node checks only a backup that it has fetched, so each panic shows that the one before did not stop it.
+    for task in [BackupFetch, BackupCheck, BackupFetch] {
+        let node = stage.inject_panic(task, Storage(1)).await;
+        stage.overwrite("file", kib(20)).await;
+        stage.expect_panic(task, node).await;
+    }
+}
+
+async fn panic_in_coding(stage: &Stage<'_>) {
+    stage.upload("file", mib(2)).await;
+
+    let leader = stage.inject_panic(CodingProgress, Leader).await;
+    stage.change_settings(&[(SettingKey::Erasure, 1), (SettingKey::ErasureAfterMs, 0)]).await;
+    stage.expect_panic(CodingProgress, leader).await;
+
+    // The file has three replicas, so the other nodes get chunks only from coding.
+    stage.expect_chunks("every node has a shard", |chunks| !chunks.contains(&0)).await;
+}
+
+async fn panic_in_a_drain(stage: &Stage<'_>) {
+    stage.change_settings(&[(SettingKey::DrainAfterErrors, 1)]).await;
+    stage.upload("file", kib(20)).await;
+    let file = stage.present_version("file").await;
+    let cause_error = async || {
+        stage.wait(seconds(15)).await;
+        stage.flip_bit("file", 0, Holder("file", 0, 0)).await;
+        stage.expect_verified(&file, "all replicas are read", |_| true).await;
+    };
+
+    let leader = stage.inject_panic(AutomaticDrain, Leader).await;
+    cause_error().await;
+    stage.expect_panic(AutomaticDrain, leader).await;
+    stage.expect_repaired("file", 3, None).await;
+
+    // Like a new leader, the restarted actor counts only new errors.
+    cause_error().await;
+    stage.expect_events(&["is draining: its disk had"]).await;
+}
+
+async fn panic_while_joining(stage: &Stage<'_>) {
+    let node = stage.inject(EmptyDisk, Follower).await;
+    stage.inject(Isolate, node).await;
+    stage.undo(EmptyDisk, node).await;
+
+    stage.inject_panic(ClusterId, node).await;
+    stage.expect_panic(ClusterId, node).await;
+}
+
+async fn panic_while_writing(stage: &Stage<'_>) {
+    let node = stage.inject_panic(ChunkWrites, Storage(1)).await;
+    stage.upload("file", mib(3)).await;
+    stage.expect_panic(ChunkWrites, node).await;
+
+    stage.recover(node).await;
+    stage.expect_copies("file", 3).await;
+}
+
+async fn panics_in_a_client(stage: &Stage<'_>) {
+    for task in [ClientUpkeep, ClientUpkeep, CertificateExpiry] {
+        stage.panic_in_client(task).await;
+        stage.overwrite("file", kib(20)).await;
+    }
+}
+
+async fn endless_panics(stage: &Stage<'_>) {
+    let leader = stage.leader().await;
+    stage.excuse(leader).await;
+
+    for _ in 0..=Intensity::DEFAULT.restarts {
+        stage.inject_panic(SessionExpiry, leader).await;
+        stage.wait(seconds(1)).await;
+    }
+
+    stage.expect_end(leader, "SessionWatcher failed 6 times").await;
+}

@@ -1,0 +1,136 @@
+//! Scenarios about clusters that run and are not healthy. The guarantee `status-is-honest` judges them after each step.
+
+use super::member_copies::roles;
+use super::{ScriptedScenario, Stage, kib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, PowerCut};
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader};
+use dfs_core::health::{Problem, ProblemKind};
+use dfs_core::refusal::Refusal;
+use dfs_core::settings::SettingKey::{BackupIntervalMs, RebalanceMibPerS, Replication, WriteDomainsMax};
+use dfs_core::wire::metadata::{ClusterSummary, Health};
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("copies-on-one-host", 3, 4, copies_on_one_host).nodes_per_host(3).shows(
+            "Chunks that one host would take with it are a problem, and repair spreads them without rebalancing (180).",
+        ),
+        scripted("full-metadata-is-not-healthy", 3, 3, full_metadata)
+            .shows("Nearly full metadata disks are a problem, and the reason for refused uploads (181)."),
+        scripted("full-storage-is-named", 1, 3, full_storage)
+            .shows("The status says that storage disks are full (181)."),
+        scripted("old-backups-are-not-healthy", 1, 3, old_backups)
+            .shows("A cluster whose backups fail is not healthy (182)."),
+        scripted("deleted-backups-are-not-healthy", 1, 3, deleted_backups)
+            .shows("A backup whose file is gone no longer counts (182)."),
+        scripted("full-root-quota-is-not-healthy", 1, 3, full_root_quota)
+            .shows("A full quota of the root is the reason for refused uploads (181)."),
+        scripted("maintenance-keeps-the-majority", 3, 3, maintenance_keeps_the_majority)
+            .shows("The maintenance of a host is refused if the metadata nodes would have no majority (90)."),
+    ]
+}
+
+/// Lets time pass in this many steps of eleven seconds.
+async fn observe(stage: &Stage<'_>, steps: u32) {
+    for _ in 0..steps {
+        stage.wait(seconds(11)).await;
+    }
+}
+
+async fn copies_on_one_host(stage: &Stage<'_>) {
+    stage.change_settings(&[(RebalanceMibPerS, 0), (Replication, 2), (WriteDomainsMax, 1)]).await;
+    stage.inject(PowerCut, Host(2)).await;
+    stage.expect_health(Host(2), Health::Dead).await;
+    stage.upload("a", kib(300)).await;
+    stage.upload("b", 100).await;
+    stage.change_settings(&[(WriteDomainsMax, 8)]).await;
+    // A new leader has to find the chunks by itself.
+    let former = stage.inject(Crash, Leader).await;
+    stage.recover(former).await;
+    stage.recover(Host(2)).await;
+    observe(stage, 6).await;
+    stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
+    stage
+        .expect_chunks("each chunk has a copy on each host", |chunks| {
+            chunks[3] == 6 && chunks.iter().sum::<u64>() == 12
+        })
+        .await;
+    stage.inject(EmptyDisk, Host(1)).await;
+    stage.read_back("a").await;
+    stage.read_back("b").await;
+}
+
+async fn full_metadata(stage: &Stage<'_>) {
+    let refused = Problem::UploadsRefused(Refusal::MetadataFull);
+    stage.inject(FullDisk, Follower).await;
+    observe(stage, 7).await;
+    let warns =
+        |status: &ClusterSummary| status.has(ProblemKind::MetadataDisksFull) && !status.problems.contains(&refused);
+    stage.expect_status("one disk is nearly full", warns).await;
+    stage.upload("a", kib(100)).await;
+    stage.inject(FullDisk, AllMetadata).await;
+    stage.expect_status("uploads are refused", |status| status.problems.first() == Some(&refused)).await;
+    stage.upload("b", kib(100)).refused("nearly full").await;
+    stage.recover_all().await;
+    stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
+}
+
+async fn full_storage(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.inject(FullDisk, AllStorage).await;
+    observe(stage, 5).await;
+    let refused = Problem::UploadsRefused(Refusal::DisksFull { full: 3, nodes: 3 });
+    let says_full =
+        |status: &ClusterSummary| status.problems.contains(&refused) && !status.has(ProblemKind::StorageNodesDegraded);
+    stage.expect_status("the disks are full", says_full).await;
+    stage.recover_all().await;
+    stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
+}
+
+async fn old_backups(stage: &Stage<'_>) {
+    stage.change_settings(&[(BackupIntervalMs, 10_000)]).await;
+    stage.wait(seconds(15)).await;
+    stage.block_backups(AllStorage).await;
+    stage.upload("a", kib(100)).await;
+    stage.expect_status("the last backup is recent", ClusterSummary::is_healthy).await;
+    observe(stage, 19).await;
+    let is_reported = |status: &ClusterSummary| status.has(ProblemKind::NoRecentBackup);
+    stage.expect_status("the backup is old", is_reported).await;
+    stage.rolling_restart(AllStorage).await;
+    stage.rolling_restart(AllMetadata).await;
+    stage.expect_status("restarts do not hide it", is_reported).await;
+}
+
+async fn deleted_backups(stage: &Stage<'_>) {
+    stage.expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy()).await;
+    stage.delete_backups(AllStorage).await;
+    stage.block_backups(AllStorage).await;
+    observe(stage, 12).await;
+    stage.expect_status("no backup exists", |status| status.has(ProblemKind::NoRecentBackup)).await;
+}
+
+async fn full_root_quota(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.limit_root(Some(kib(100))).await;
+    let is_refused = |problem: &Problem| matches!(problem, Problem::UploadsRefused(Refusal::QuotaExceeded(_)));
+    stage.expect_status("uploads are refused", |status| status.problems.iter().any(is_refused)).await;
+    stage.limit_root(None).await;
+    stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
+}
+
+async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
+    let [leader, second, third] = roles(stage).await;
+    stage.ask_for_reboot(second, None).await;
+    stage.ask_for_reboot(third, Some("the cluster would stop")).await;
+    stage.cancel_reboot(second).await;
+    // Ask right after the crash, before the leader has noticed it.
+    stage.inject(Crash, third).await;
+    stage.ask_for_reboot(second, Some("the cluster would stop")).await;
+    stage.ask_for_reboot(leader, Some("the cluster would stop")).await;
+    stage.ask_for_reboot(third, None).await;
+    stage.recover(third).await;
+    stage.until_whole().await;
+    stage.cancel_reboot(third).await;
+    stage.inject(FullDisk, third).await;
+    stage.expect_status("its disk is nearly full", |status| status.has(ProblemKind::MetadataDisksFull)).await;
+    stage.ask_for_reboot(second, Some("uploads would be refused")).await;
+}

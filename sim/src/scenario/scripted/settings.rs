@@ -1,0 +1,68 @@
+//! Scenarios about cluster settings that change while the cluster runs.
+
+use super::health::NOT_SUSPECTED;
+use super::{ScriptedScenario, Stage, kib, scripted, seconds};
+use crate::cluster::fault::FaultKind::{PowerCut, Unplug};
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Leader, Storage};
+use dfs_core::settings::SettingKey;
+use dfs_core::settings::SettingKey::{DeadAfterMs, HeartbeatIntervalMs, SuspectAfterMs};
+use dfs_core::wire::metadata::Health;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("settings-changed", 3, 4, settings_changed)
+            .shows("New timeouts for silent nodes apply at once, and survive restarts (65)."),
+    ]
+}
+
+/// Timeouts that are longer than the defaults.
+const LONG: &[(SettingKey, u64)] = &[(SuspectAfterMs, 25_000), (DeadAfterMs, 60_000)];
+
+/// Timeouts that are much shorter. Nodes must then send heartbeats more often.
+const SHORT: &[(SettingKey, u64)] = &[(HeartbeatIntervalMs, 1_000), (SuspectAfterMs, 3_000), (DeadAfterMs, 8_000)];
+
+/// Timeouts that contradict the others: one lost heartbeat would make a node Suspect.
+const CONTRADICTORY: &[(SettingKey, u64)] = &[(DeadAfterMs, 20_000), (SuspectAfterMs, 1_500)];
+
+async fn settings_changed(stage: &Stage<'_>) {
+    let node = Storage(2);
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    stage.inject(Unplug, node).await;
+    stage.expect_health(node, Health::Suspect).await;
+    stage.change_settings(LONG).await;
+    stage.within(seconds(2)).expect_health(node, Health::Alive).await;
+    stage.within(seconds(18)).expect_health(node, Health::Suspect).await;
+    stage.expect_health_for(seconds(25), node, &[Health::Suspect]).await;
+    stage.within(seconds(15)).expect_health(node, Health::Dead).await;
+    stage.recover(node).await;
+    stage.until_whole().await;
+    stage.change_settings(SHORT).await;
+    stage.by_user(2).change_settings(CONTRADICTORY).refused("suspect_after_ms").await;
+    stage.expect_settings(SHORT).await;
+    stage.expect_health_for(seconds(30), AllStorage, &[Health::Alive]).await;
+    stage.inject(Unplug, Storage(3)).await;
+    stage.within(seconds(5)).expect_health(Storage(3), Health::Suspect).await;
+    stage.within(seconds(7)).expect_health(Storage(3), Health::Dead).await;
+    stage.recover(Storage(3)).await;
+    stage.until_whole().await;
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.expect_other_leader(former).await;
+    stage.expect_settings(SHORT).await;
+    stage.recover(former).await;
+    stage.expect_health_for(seconds(20), AllStorage, NOT_SUSPECTED).await;
+    stage.inject(Unplug, Storage(1)).await;
+    stage.within(seconds(12)).expect_health(Storage(1), Health::Dead).await;
+    stage.recover(Storage(1)).await;
+    stage.until_whole().await;
+    stage.inject(PowerCut, AllMetadata).await;
+    stage.recover(AllMetadata).await;
+    stage.until_whole().await;
+    stage.expect_settings(SHORT).await;
+    stage.expect_health_for(seconds(20), AllStorage, &[Health::Alive]).await;
+    stage.inject(Unplug, Storage(4)).await;
+    stage.within(seconds(12)).expect_health(Storage(4), Health::Dead).await;
+    stage.recover(Storage(4)).await;
+    stage.until_whole().await;
+    stage.read_back("a").await;
+}

@@ -1,0 +1,308 @@
+//! Scenarios about the space of deleted files and of unfinished uploads.
+
+use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
+use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
+use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
+use dfs_client::VerificationReport;
+use dfs_core::limit::INVENTORY_PAGE_MAX;
+use dfs_core::settings::SettingKey;
+use dfs_core::settings::SettingKey::{BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs};
+use dfs_core::wire::metadata::NodeMode;
+use std::time::Duration;
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    vec![
+        scripted("space-returns", 3, 3, space_returns)
+            .shows("The space of deleted and replaced files and of unfinished uploads returns (51)."),
+        scripted("space-returns-everywhere", 3, 3, space_returns_everywhere)
+            .shows("A storage node that was away when files were deleted frees their space when it returns (51)."),
+        scripted("left-over-chunks", 3, 3, left_over_chunks)
+            .shows("A disk that returns after its files were freed loses their chunks (51)."),
+        scripted("room-returns", 3, 3, full_disks_recover)
+            .shows("A cluster that stores and deletes many times its capacity does not stay full (51)."),
+        scripted("freed-early", 1, 3, freed_early)
+            .shows("A deleted file is freed before its time when the disks are full (51)."),
+        scripted("room-returns-without-holes", 3, 3, space_returns_without_holes)
+            .shows("Space also returns on file systems that cannot free parts of a file (51)."),
+        scripted("surplus-copies", 3, 4, surplus_copies)
+            .shows("A storage node that returns after its copies were replaced deletes its own (41)."),
+        scripted("counted-surplus", 3, 4, counted_surplus)
+            .shows("A surplus copy stops counting before it is deleted, and only if the other copies are alive (41)."),
+        scripted("copy-outlives-original", 3, 3, copy_outlives_original)
+            .shows("A copy of a file keeps the chunks when the space of the original is freed (85)."),
+        scripted("quarantine", 3, 3, quarantine)
+            .shows("The chunks of a file that a recovery of the metadata has lost are kept and shown (72)."),
+        scripted("missing-copies", 3, 3, missing_copies)
+            .shows("Chunks that are missing on the disk of a storage node are noticed, and copied again (41)."),
+        scripted("scrubbed", 3, 3, scrubbed)
+            .shows("Scrubbing finds a damaged copy that nobody reads, and it is replaced (48)."),
+        scripted("deleted-while-verified", 3, 3, deleted_while_verified)
+            .shows("A file that is deleted for good while it is verified has no missing copies (87)."),
+        scripted("space-after-backup", 3, 3, space_after_backup)
+            .shows("Chunks are deleted only when a backup of the metadata lists them as freed (51)."),
+        scripted("purged", 3, 3, purged)
+            .shows("The space of a purged file returns within five minutes, on an idle or a full cluster (51)."),
+    ]
+}
+
+const MINUTE_MS: u64 = 60_000;
+
+/// The shortest time for which deleted files can be restored, and frequent backups.
+pub const SOON: &[(SettingKey, u64)] =
+    &[(DeleteGraceMs, 15 * MINUTE_MS), (UploadExpiryMs, 15 * MINUTE_MS), (BackupIntervalMs, MINUTE_MS)];
+
+pub(super) const fn minutes(count: u64) -> Duration {
+    Duration::from_secs(60 * count)
+}
+
+async fn space_returns(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("kept", kib(300)).await;
+    stage.upload("deleted", kib(300)).await;
+    stage.upload("replaced", kib(300)).await;
+    stage.abandon_upload("unfinished", mib(3), milliseconds(150)).ended().await;
+    stage.expect_status("an upload is open", |status| status.open_uploads == 1).await;
+    stage.overwrite("replaced", kib(60)).await;
+    stage.delete("deleted").await;
+    stage.expect_copies("kept", 3).await;
+    stage.wait(minutes(14)).await;
+    stage.expect_status("deleted files can be restored", |status| status.restorable_bytes == 2 * kib(300)).await;
+    // A new leader continues.
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.wait(minutes(8)).await;
+    stage.recover(former).await;
+    stage.wait(minutes(14)).await;
+    stage.expect_status("the upload has expired", |status| status.open_uploads == 0).await;
+    // Five chunks of one file and one of the other.
+    stage.expect_stored(AllStorage, 6).await;
+    stage
+        .expect_status("nothing is left to free", |status| {
+            (status.restorable_bytes, status.pending_deletion_bytes) == (0, 0)
+        })
+        .await;
+    stage.read_back("kept").await;
+    stage.read_back("replaced").await;
+}
+
+async fn space_returns_everywhere(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("kept", kib(300)).await;
+    stage.upload("deleted", kib(300)).await;
+    stage.expect_copies("deleted", 3).await;
+    stage.inject(Crash, Storage(1)).await;
+    stage.delete("deleted").await;
+    stage.wait(minutes(20)).await;
+    stage.expect_stored(Storage(2), 5).await;
+    stage.recover(Storage(1)).await;
+    stage.expect_stored(Storage(1), 5).await;
+    stage.expect_status("nothing is left to free", |status| status.pending_deletion_bytes == 0).await;
+    stage.until_whole().await;
+    stage.read_back("kept").await;
+}
+
+async fn left_over_chunks(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("kept", kib(300)).await;
+    stage.upload("deleted", kib(300)).await;
+    stage.expect_copies("deleted", 3).await;
+    stage.snapshot(Storage(1)).await;
+    stage.delete("deleted").await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 5).await;
+    stage.expect_status("the list of freed content is empty", |status| status.pending_deletion_bytes == 0).await;
+    stage.inject(OlderDisk, Storage(1)).await;
+    stage.recover(Storage(1)).await;
+    stage.expect_stored(Storage(1), 10).await;
+    stage.wait(minutes(16)).await;
+    stage.expect_stored(Storage(1), 5).await;
+    stage.until_whole().await;
+    stage.read_back("kept").await;
+}
+
+async fn full_disks_recover(stage: &Stage<'_>) {
+    // A file takes 10 MiB, so a second one does not fit.
+    stage.leave_space(AllStorage, mib(13)).await;
+    // Uploads that fail for lack of room leave chunks.
+    stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
+    // In total, upload fifteen times the free space.
+    for _ in 0..22 {
+        stage.upload_when_there_is_space("a", mib(9)).within(minutes(61)).await;
+        stage.delete("a").await;
+    }
+    stage.change_settings(SOON).await;
+    stage.wait(minutes(25)).await;
+    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_no_segments(AllStorage).await;
+}
+
+async fn freed_early(stage: &Stage<'_>) {
+    stage.leave_space(AllStorage, mib(12)).await;
+    stage.upload("a", mib(1)).await;
+    stage.delete("a").await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 0).await;
+}
+
+async fn space_returns_without_holes(stage: &Stage<'_>) {
+    stage.keep_holes(AllStorage).await;
+    stage.leave_space(AllStorage, mib(60)).await;
+    stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
+    stage.upload("kept", mib(10)).await;
+    for _ in 0..8 {
+        stage.upload_when_there_is_space("a", mib(20)).within(minutes(61)).await;
+        stage.delete("a").await;
+    }
+    stage.expect_copies("kept", 3).await;
+    stage.read_back("kept").await;
+}
+
+async fn surplus_copies(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    let returns = stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.expect_repaired("a", 3, returns).await;
+    stage.recover(returns).await;
+    stage.expect_stored(returns, 5).await;
+    stage.wait(minutes(14)).await;
+    stage.expect_stored(returns, 0).await;
+    stage.expect_copies("a", 3).await;
+    stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.inject(Crash, Holder("a", 0, 1)).await;
+    stage.read_back("a").await;
+}
+
+async fn counted_surplus(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    let returns = stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.expect_repaired("a", 3, returns).await;
+    // Copies on a node in maintenance do not justify a deletion, so the fourth copy counts again.
+    let away = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
+    stage.inject(Crash, away).await;
+    stage.recover(returns).await;
+    stage.wait(minutes(16)).await;
+    stage.expect_stored(returns, 5).await;
+    stage.expect_copies("a", 4).await;
+    stage.set_mode(away, NodeMode::Active).await;
+    stage.recover(away).await;
+    stage.wait(minutes(16)).await;
+    stage.expect_copies_at_most("a", 3).await;
+    stage.read_back("a").await;
+}
+
+async fn copy_outlives_original(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("a", kib(300)).await;
+    stage.copy("a", "b").await;
+    stage.delete("a").await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 5).await;
+    stage.inject(Crash, Storage(1)).await;
+    stage.expect_at_risk(&["b"]).await;
+}
+
+async fn quarantine(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.recover_older_backup(Metadata(2)).await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 2).await;
+    stage.expect_quarantined(AllStorage, 1).await;
+}
+
+/// More files than a reply about missing copies can list.
+const MANY: u64 = INVENTORY_PAGE_MAX as u64 + 200;
+
+async fn missing_copies(stage: &Stage<'_>) {
+    stage.snapshot(Storage(1)).await;
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    // The node has to ask more than once for these.
+    stage.upload_many("many", MANY, 100).await;
+    stage.until_whole().await;
+    stage.inject(OlderDisk, Storage(1)).await;
+    stage.recover(Storage(1)).await;
+    stage.expect_stored(Storage(1), 0).await;
+    stage.wait(minutes(14)).await;
+    stage.expect_stored(Storage(1), 5 + MANY).await;
+    stage.until_whole().await;
+    stage.inject(Crash, Storage(2)).await;
+    stage.inject(Crash, Storage(3)).await;
+    stage.read_back("a").await;
+}
+
+async fn scrubbed(stage: &Stage<'_>) {
+    stage.change_settings(&[(ScrubPeriodMs, 15 * MINUTE_MS)]).await;
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    stage.flip_bit("a", 3, Storage(2)).await;
+    stage.wait(minutes(22)).await;
+    stage.expect_status("the copy was replaced", |status| status.repair.copies_made == 1).await;
+    stage.until_whole().await;
+    stage.inject(Crash, Storage(1)).await;
+    stage.inject(Crash, Storage(3)).await;
+    stage.read_back("a").await;
+}
+
+async fn deleted_while_verified(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("deleted", kib(300)).await;
+    stage.expect_copies("deleted", 3).await;
+    let listed = stage.present_version("deleted").await;
+    stage.delete("deleted").await;
+    stage
+        .expect_verified(&listed, "it can be restored", |report| (report.files, report.copies().intact) == (1, 15))
+        .await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 0).await;
+    let skipped = VerificationReport { gone: 1, ..VerificationReport::default() };
+    stage.expect_verified(&listed, "it is skipped", |report| *report == skipped).await;
+}
+
+async fn space_after_backup(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("deleted", kib(300)).await;
+    stage.expect_copies("deleted", 3).await;
+    stage.wait(minutes(2)).await;
+    stage.change_settings(&[(BackupIntervalMs, 24 * 60 * MINUTE_MS)]).await;
+    stage.wait(minutes(2)).await;
+    stage.delete("deleted").await;
+    stage.wait(minutes(30)).await;
+    stage.expect_status("the space waits for a backup", |status| status.pending_deletion_bytes == kib(300)).await;
+    stage.expect_stored(AllStorage, 5).await;
+    stage.change_settings(&[(BackupIntervalMs, MINUTE_MS)]).await;
+    stage.wait(minutes(4)).await;
+    stage.expect_stored(AllStorage, 0).await;
+}
+
+async fn purged(stage: &Stage<'_>) {
+    stage.change_settings(&[(BackupIntervalMs, 24 * 60 * MINUTE_MS)]).await;
+    for name in ["kept", "old", "new", "restorable"] {
+        stage.upload(name, kib(300)).await;
+        stage.expect_copies(name, 3).await;
+    }
+    stage.delete("old").await;
+    stage.delete("restorable").await;
+    // The results of these requests expire, and the leader then writes cluster time only seldom.
+    stage.wait(minutes(18)).await;
+    stage.purge("old").await;
+    stage.within(minutes(1)).expect_stored(AllStorage, 15).await;
+
+    stage.delete("new").await;
+    stage.purge("new").await;
+    stage.wait(Duration::from_secs(50)).await;
+    stage.expect_stored(AllStorage, 15).await;
+    // A new leader continues.
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.wait(minutes(3)).await;
+    stage.within(minutes(1)).expect_stored(AllStorage, 10).await;
+    stage.recover(former).await;
+    stage.expect_status("the other file can be restored", |status| status.restorable_bytes == kib(300)).await;
+
+    stage.leave_space(AllStorage, mib(12)).await;
+    stage.upload("large", mib(9)).await;
+    stage.delete("large").await;
+    stage.purge("large").await;
+    stage.wait(minutes(4)).await;
+    stage.upload("next", mib(9)).within(minutes(1)).await;
+    stage.read_back("kept").await;
+}

@@ -1,0 +1,316 @@
+//! Steps with each kind of reference: a file, older version, part or other item that keeps a blob. The oracle does not know their files.
+
+use super::{Nodes, Stage, eventually, require};
+use crate::check::references;
+use crate::check::verdict::AnyError;
+use crate::cluster::inspect::{InspectionDepth, NewestState};
+use crate::workload::checked_user::CHUNK_BYTES;
+use crate::workload::content::Content;
+use bytes::Bytes;
+use dfs_client::{ChunkSize, FileInfo, FileName, StageRequest, Verification};
+use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, NodeName};
+use dfs_core::wire::metadata::{
+    BucketChange, ChangeObject, CommitTarget, CreateBucket, CreateMultipart, Multipart, NewObject, NewPart,
+    ObjectChange, ObjectKey, ObjectVersion, OpenObject, ReferenceFate, ReferenceKind, ReferenceRole, UploadTarget,
+    Versioning,
+};
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// The size of each reference: three chunks.
+const BYTES: u64 = 3 * CHUNK_BYTES as u64;
+
+/// A reference that a scenario has made.
+#[derive(Clone, Debug)]
+pub struct MadeReference {
+    /// The name under which the tools must report it.
+    pub text: String,
+    pub role: ReferenceRole,
+    /// Its only blob.
+    pub blob: BlobNumber,
+    key: ObjectKey,
+}
+
+fn body(seed: u64) -> Bytes {
+    let mut bytes = vec![0; BYTES as usize];
+    Content::new(seed, BYTES).fill(0, &mut bytes);
+    bytes.into()
+}
+
+fn staging(key: &ObjectKey) -> Result<StageRequest<'static>, AnyError> {
+    let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
+    Ok(StageRequest { chunk_size: Some(chunk_size), ..StageRequest::new(UploadTarget::Replace(key.path())) })
+}
+
+/// Returns the nodes that the metadata counts for each chunk of a blob.
+fn holders(state: &NewestState, blob: BlobNumber) -> Vec<Vec<NodeId>> {
+    let chunks = (0..).map_while(|index| state.chunk(blob, ChunkIndex(index)));
+    chunks.map(|chunk| chunk.holders.clone()).collect()
+}
+
+impl Stage<'_> {
+    /// Creates a bucket whose files get this number of copies. With versioning, it also has object lock.
+    pub async fn add_bucket(&self, name: &str, has_versions: bool, copies: u8) -> InodeId {
+        let add = async {
+            let (client, owner) = (self.observer(), format!("owner-of-{name}"));
+            client.users().add(&owner, None).await?;
+            client.buckets().set_limit(&owner, 1).await?;
+            let (owner, acl) = (Some(owner), Default::default());
+            let request = CreateBucket { name: name.parse()?, owner, adopts: false, has_locking: has_versions, acl };
+            let bucket = client.buckets().create(&request).await?.directory;
+            if has_versions {
+                client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
+            }
+            client.tree().set_replication(FileName::new(name)?, Some(copies)).await?;
+            Ok(bucket)
+        };
+        self.step(format_args!("add the bucket {name}"), add).await
+    }
+
+    /// Makes a reference of this kind, with the key `key` in a bucket. An older version needs versioning. The trash, held files and
+    /// displaced bytes need a bucket without versioning. A snapshot needs a bucket of its own.
+    pub async fn make_reference(
+        &self,
+        kind: ReferenceKind,
+        (bucket, name): (InodeId, &str),
+        key: &str,
+    ) -> MadeReference {
+        let make = async {
+            let (client, whole) = (self.observer(), FileName::new(format!("{name}/{key}"))?);
+            let (key, mut text) = (ObjectKey::new(bucket, key)?, whole.to_string());
+            let (role, blob) = match kind {
+                ReferenceKind::File => (ReferenceRole::File, self.put_object(&key).await?.1.blob),
+                ReferenceKind::OlderVersion => {
+                    let (version, file) = self.put_object(&key).await?;
+                    self.put_object(&key).await?;
+                    (ReferenceRole::OlderVersion(version), file.blob)
+                }
+                ReferenceKind::Part => {
+                    let create = CreateMultipart { key: key.clone(), properties: Default::default(), checksum: None };
+                    let upload = Multipart { key: key.clone(), id: client.objects().create_multipart(&create).await? };
+                    let role = ReferenceRole::Part(upload.id, 1);
+                    self.store(&key, CommitTarget::Part(NewPart { upload, number: 1, digests: None }.into())).await?;
+                    (role, Some(self.newest_blob()?))
+                }
+                ReferenceKind::Held => {
+                    let ((_, file), session) = (self.put_object(&key).await?, client.sessions().open("story").await?);
+                    session.claim(file.inode, Some(Vec::new())).await?;
+                    client.tree().delete(whole.clone(), None).await?;
+                    client.tree().purge(&whole, true).await?;
+                    (ReferenceRole::Held(session.id()), file.blob)
+                }
+                ReferenceKind::Trash => {
+                    self.put_object(&key).await?;
+                    (ReferenceRole::Trash, client.tree().delete(whole.clone(), None).await?.blob)
+                }
+                ReferenceKind::Displaced => {
+                    let (_, file) = self.put_object(&key).await?;
+                    client.overwrite(&file, 0, std::io::Cursor::new(body(0))).await?;
+                    (ReferenceRole::Displaced, file.blob)
+                }
+                ReferenceKind::Snapshot => {
+                    let (_, file) = self.put_object(&key).await?;
+                    client
+                        .snapshots(Some(FileName::new(name)?))
+                        .create("s")
+                        .await
+                        .map_err(|failure| failure.message)?;
+                    client.tree().delete(whole.clone(), None).await?;
+                    client.tree().purge(&whole, true).await?;
+                    text = format!("{name}/.snapshots/s/{}", key.name);
+                    (ReferenceRole::Snapshot, file.blob)
+                }
+                ReferenceKind::Upload => {
+                    client.stage(body(0), staging(&key)?).await?;
+                    (ReferenceRole::Upload, Some(self.newest_blob()?))
+                }
+            };
+            text += &role.suffix();
+            Ok(MadeReference { text, role, blob: blob.ok_or("the file is not one blob")?, key })
+        };
+        self.step(format_args!("make a keeper of the kind {kind:?}"), Box::pin(make)).await
+    }
+
+    async fn store(&self, key: &ObjectKey, target: CommitTarget) -> Result<Option<ObjectVersion>, AnyError> {
+        let finish = |_| async { Ok::<_, dfs_client::ClientError>(target) };
+        Ok(Box::pin(self.observer().objects().put(body(1), staging(key)?, finish)).await?.version)
+    }
+
+    async fn put_object(&self, key: &ObjectKey) -> Result<(ObjectVersion, FileInfo), AnyError> {
+        let (condition, properties) = Default::default();
+        let object = NewObject { key: key.clone(), condition, digests: None, properties };
+        let version = self.store(key, CommitTarget::Object(object.into())).await?;
+        Ok((
+            version.unwrap_or(ObjectVersion::Null),
+            self.observer().tree().stat(dfs_client::FileTarget::Path(key.path())).await?,
+        ))
+    }
+
+    /// Reads the disks, and returns what `look` finds in the newest metadata.
+    fn in_state<T>(&self, look: impl FnOnce(&NewestState) -> Option<T>) -> Result<T, AnyError> {
+        let mut cluster = self.cluster();
+        cluster.check_invariants(&self.user.shared.oracle, InspectionDepth::Changes)?;
+        Ok(cluster.newest_state().and_then(look).ok_or("the metadata lacks it")?)
+    }
+
+    fn newest_blob(&self) -> Result<BlobNumber, AnyError> {
+        self.in_state(|state| state.tables.blobs.keys().next_back().copied())
+    }
+
+    /// Puts a legal hold on an older version.
+    pub async fn lock_version(&self, reference: &MadeReference) {
+        let lock = async {
+            let ReferenceRole::OlderVersion(version) = reference.role else { return Err("it is no version".into()) };
+            let request = ChangeObject {
+                key: reference.key.clone(),
+                version: Some(version),
+                change: ObjectChange::LegalHold(true),
+            };
+            Ok(self.observer().objects().change(&request).await?)
+        };
+        self.step(format_args!("lock {}", reference.text), lock).await;
+    }
+
+    /// Requires that an older version can be read, with the bytes that it was made with.
+    pub async fn read_version(&self, reference: &MadeReference) {
+        let read = async {
+            let ReferenceRole::OlderVersion(version) = reference.role else { return Err("it is no version".into()) };
+            let request = OpenObject {
+                key: reference.key.clone(),
+                version: Some(version),
+                parts: Default::default(),
+                locates: false,
+            };
+            let file = self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
+            self.require_first_body(&file).await
+        };
+        self.step(format_args!("read {}", reference.text), read).await;
+    }
+
+    /// Requires that a file in a snapshot can be read, with the bytes that it was made with.
+    pub async fn read_in_snapshot(&self, reference: &MadeReference) {
+        let read = async {
+            self.require_first_body(&self.observer().tree().stat(FileName::new(reference.text.as_str())?).await?).await
+        };
+        self.step(format_args!("read {}", reference.text), read).await;
+    }
+
+    /// Deletes all snapshots, and waits until nothing is left of them.
+    pub async fn delete_snapshots(&self) {
+        let delete = async {
+            crate::workload::snapshots::delete_each(self.observer()).await?;
+            eventually(async || self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()).await
+        };
+        self.step("delete all snapshots", delete).await;
+    }
+
+    async fn require_first_body(&self, file: &FileInfo) -> Result<(), AnyError> {
+        let (mut reader, mut bytes) = (self.observer().download(file, &Default::default())?, Vec::new());
+        while let Some(piece) = reader.next().await? {
+            bytes.extend_from_slice(&piece);
+        }
+        require(bytes == body(1), || "it has other bytes".to_owned())
+    }
+
+    /// Waits until the metadata on the disks counts exactly this many copies of each chunk of a reference, ignoring copies on `without`.
+    pub async fn expect_kept(&self, reference: &MadeReference, copies: usize, without: Option<u64>) {
+        let is_right = |nodes: &Vec<NodeId>| nodes.iter().filter(|node| Some(node.0) != without).count() == copies;
+        let has_copies = async || {
+            let chunks = self.in_state(|state| Some(holders(state, reference.blob))).ok()?;
+            (chunks.len() == 3 && chunks.iter().all(is_right)).then_some(())
+        };
+        self.step(format_args!("{} has {copies} copies", reference.text), eventually(has_copies)).await;
+    }
+
+    /// Requires that the record of a blob asks for this many copies.
+    pub async fn expect_redundancy(&self, name: &str, copies: u8) {
+        let check = async {
+            let blob = self.blob_of(name).await?;
+            let asked = self.in_state(|state| Some(state.tables.blobs.get(&blob)?.copies()))?;
+            require(asked == copies, || format!("it asks for {asked}"))
+        };
+        self.step(format_args!("the blob of {name} asks for {copies} copies"), check).await;
+    }
+
+    /// Takes a snapshot of a directory.
+    pub async fn take_snapshot(&self, directory: &str, name: &str) {
+        let take = async {
+            let snapshots = self.observer().snapshots(Some(FileName::new(directory)?));
+            Ok(snapshots.create(name).await.map_err(|failure| failure.message)?)
+        };
+        self.step(format_args!("take the snapshot {name} of {directory}"), take).await;
+    }
+
+    /// Returns the first node that has a reference's first chunk.
+    pub async fn holder_of(&self, reference: &MadeReference) -> Nodes {
+        let find = async { self.in_state(|state| holders(state, reference.blob).first()?.first().copied()) };
+        Nodes::Storage(self.step(format_args!("find a copy of {}", reference.text), find).await.0)
+    }
+
+    /// Damages every copy of a reference's second chunk.
+    pub async fn damage_reference(&self, reference: &MadeReference) {
+        let damage = async {
+            for node in self.in_state(|state| holders(state, reference.blob).get(1).cloned())? {
+                self.cluster().flip_bit(NodeName::storage(node), reference.blob, ChunkIndex(1))?;
+            }
+            Ok(())
+        };
+        self.step(format_args!("damage all copies of {}", reference.text), damage).await;
+    }
+
+    /// Requires that `verify --all` finds lost chunks in exactly these references.
+    pub async fn expect_verify_to_name(&self, lost: &[MadeReference]) {
+        let check = async {
+            let results = Verification::default();
+            self.observer().verify_all("", &results).await?;
+            let affected = results.report().affected.into_iter().filter(|file| file.problems.lost_chunks > 0);
+            require_same(affected.map(|file| format!("{}{}", file.name, file.role.suffix())).collect(), lost)
+        };
+        self.step(format_args!("verify names {} keepers", lost.len()), check).await;
+    }
+
+    /// Waits until `fsck` names exactly these references as unavailable, apart from those that are given up.
+    pub async fn expect_fsck_to_name(&self, lost: &[MadeReference]) {
+        let are_named = async || {
+            let found = self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
+            require_same(found.iter().map(|lost| lost.reference.to_string()).collect(), lost).ok()
+        };
+        self.step(format_args!("fsck names {} keepers", lost.len()), eventually(are_named)).await;
+    }
+
+    /// Requires that a drain has not ended, and names this reference.
+    pub async fn expect_drain_to_wait(&self, node: Nodes, reference: &MadeReference) {
+        let check = async {
+            let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
+            let is_named = progress.files.iter().any(|file| file.to_string() == reference.text);
+            require(is_named && progress.left.under_replicated > 0, || format!("{progress:?}"))
+        };
+        self.step(format_args!("the drain waits for {}", reference.text), check).await;
+    }
+
+    /// Gives up a reference, and requires this result.
+    pub async fn give_up(&self, reference: &MadeReference, fate: ReferenceFate) {
+        let give_up = async {
+            let admin = self.observer().admin();
+            let lost = admin.lost_references(1, |found| found.to_string() == reference.text).await?.unwrap_or_default();
+            let result = admin.give_up(lost.first().ok_or("fsck does not list it")?).await?;
+            require(result == Some(fate), || format!("the result is {result:?}"))
+        };
+        self.step(format_args!("give up {}", reference.text), give_up).await;
+    }
+
+    /// Runs `replication` on a bucket, and compares its older versions and parts with the truth.
+    pub async fn replicate_bucket(&self, name: &str, copies: u8) {
+        let check = async {
+            references::check_replication(&mut self.cluster(), self.users[1], name, copies).await?;
+            references::check_verify(&mut self.cluster(), self.users[1], name).await
+        };
+        self.step(format_args!("the bucket {name} gets {copies} copies"), check).await;
+    }
+}
+
+fn require_same(named: BTreeSet<String>, references: &[MadeReference]) -> Result<(), AnyError> {
+    require(named == references.iter().map(|reference| reference.text.clone()).collect(), || {
+        format!("it names {named:?}")
+    })
+}

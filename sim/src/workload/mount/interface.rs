@@ -1,0 +1,135 @@
+//! Executes calls: through the kernel of a mount, or with the plain client.
+
+use super::call::{Call, Interface, Reply, components};
+use super::kernel::Kernel;
+use crate::check::verdict::AnyError;
+use crate::cluster::User;
+use dfs_client::{ClientError, FileName, ReaderSource, Replace, UploadRequest};
+use dfs_core::id::InodeId;
+use dfs_core::refusal::Refusal;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{ExchangeNames, FileAttributes, ListEntry, ListLevel, MoveName};
+use dfs_mount::{Errno, FileSystem, MountError, MountSettings};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+/// How long the kill of a mount waits for its stores in the background.
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The ways to one directory of the cluster.
+pub struct Interfaces<'w> {
+    root: FileName,
+    users: [&'w User; 3],
+    kernels: [Mutex<Kernel>; 2],
+}
+
+impl<'w> Interfaces<'w> {
+    /// Creates the directory `root`, and mounts it on the machines of the first two users.
+    pub async fn start(users: [&'w User; 3], root: FileName) -> Result<Interfaces<'w>, AnyError> {
+        users[2].client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
+        let kernels = [mount(users[0], &root).await?.into(), mount(users[1], &root).await?.into()];
+        Ok(Interfaces { root, users, kernels })
+    }
+
+    pub async fn execute(&self, interface: Interface, call: &Call) -> Result<Reply, Errno> {
+        let user = self.users[interface as usize];
+        let execute = async {
+            let Some(kernel) = self.kernels.get(interface as usize) else {
+                return self.ask(user, call).await.map_err(errno);
+            };
+            let mut kernel = kernel.lock().await;
+            if let Call::Kill = call {
+                let next = mount(user, &self.root).await.map_err(|_| Errno::IO)?;
+                // A commit that is on its way could take effect at any later time.
+                let deadline = Instant::now() + STORE_TIMEOUT;
+                while kernel.files().is_storing() {
+                    (Instant::now() < deadline).then_some(()).ok_or(Errno::IO)?;
+                    sleep(Duration::from_millis(10)).await;
+                }
+                *kernel = next;
+                return Ok(Reply::Done);
+            }
+            kernel.execute(call).await
+        };
+        user.process().run(Box::pin(execute)).await
+    }
+
+    /// Returns true if a mount has dropped changes. Mounts that are in a call are left out.
+    pub fn has_lost_changes(&self) -> bool {
+        self.kernels.iter().any(|kernel| kernel.try_lock().is_ok_and(|kernel| kernel.files().losses() > 0))
+    }
+
+    /// Does what the command line does for a call.
+    async fn ask(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
+        let (client, tree) = (user.client(), user.client().tree());
+        let name = |path| FileName::new(components(path).fold(self.root.to_string(), |above, name| above + "/" + name));
+        let attributes = FileAttributes::from(FileTime(0));
+        match call {
+            Call::MakeDirectory(path) => drop(tree.make_new_directory(name(path)?, attributes).await?),
+            Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false, None).await?,
+            Call::Unlink(path) => drop(tree.delete(name(path)?, None).await?),
+            Call::Rename(from, to) => {
+                let (from, to) = (name(from)?.into(), name(to)?.into());
+                tree.rename(MoveName { from, to, replaces: true, expected: None }).await?;
+            }
+            Call::Exchange(first, second) => {
+                let paths = [name(first)?.into(), name(second)?.into()];
+                tree.exchange(ExchangeNames { paths, expected: None }).await?;
+            }
+            Call::Link(from, to) => drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?),
+            Call::Identify(path) => return Ok(Reply::Inode(tree.stat(name(path)?).await?.inode.0)),
+            Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(&name(path)?.to_string()).await?.into())),
+            Call::AppendFile(path, bytes) => drop(client.append(&name(path)?.to_string(), &bytes[..]).await?),
+            Call::WriteFile(path, bytes) => {
+                let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, attributes) };
+                client.upload(ReaderSource(&bytes[..]), request).await?;
+            }
+            Call::List(path) => {
+                let request = ListLevel { start: InodeId::ROOT, prefix: name(path)?.prefix(), after: None, limit: 100 };
+                let own = |entry: ListEntry| {
+                    entry.text().to_string()[request.prefix.len()..].trim_end_matches('/').to_owned()
+                };
+                let names = tree.list_level_page(&request).await?.entries.into_iter().map(own);
+                return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));
+            }
+            Call::ChangeDirectory(path) if path == "/" => {}
+            _ => panic!("the plain client cannot {call}"),
+        }
+        Ok(Reply::Done)
+    }
+}
+
+pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
+    let settings = MountSettings {
+        source: String::new(),
+        prefix: Some(root.clone()),
+        is_read_only: false,
+        allows_others: false,
+        is_personal: false,
+        label: "simulated".to_owned(),
+        defers_exclusive_creates: false,
+        refuses_programs: false,
+        // The written bytes of the programs fit in memory.
+        temporary_directory: "/nonexistent".into(),
+        // The mount drops many inodes that the kernel still knows.
+        inode_cache_bytes: 32 * 1024,
+        timeout: Duration::from_secs(30),
+    };
+
+    // A failed mount must not fail the user's process, or the next mount on this machine.
+    let world = user.world().with_scope(user.world().scope.with_new_owner());
+    Ok(Kernel::new(FileSystem::start(&world, user.client().clone(), settings).await?))
+}
+
+fn errno(error: ClientError) -> Errno {
+    match error {
+        ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound) => Errno::NOENT,
+        ClientError::NameExists { .. } => Errno::EXIST,
+        ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::NOTEMPTY,
+        error => {
+            tracing::info!(%error, "a call of the plain client fails");
+            Errno::IO
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Tests the descriptions of all scenarios. `dfs-sim scenarios` runs them.
+
+#![cfg(simulator)]
+
+use dfs_sim::scenario::scripted::ScriptedScenario;
+use std::collections::BTreeSet;
+
+#[test]
+fn every_scenario_has_its_own_name_and_a_sentence() {
+    let scenarios = ScriptedScenario::all();
+    let names: BTreeSet<&str> = scenarios.iter().map(ScriptedScenario::name).collect();
+    assert_eq!(names.len(), scenarios.len());
+    for scripted in scenarios {
+        assert!(scripted.sentence().ends_with('.') && scripted.sentence().contains(' '), "{}", scripted.name());
+    }
+}

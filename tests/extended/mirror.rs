@@ -464,7 +464,9 @@ async fn a_round_succeeds_if_another_run_has_released_its_base() {
     // Advance the round one step at a time. After completing, it ends its session, and only then releases its base.
     let progress = RoundProgress::default();
     let mut round = Box::pin(target.run(&source, LIMITS, &progress));
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(300);
     while target.role().await.checkpoint == checkpoint {
+        assert!(tokio::time::Instant::now() < deadline, "the round did not reach a new checkpoint");
         let outcome = futures_util::FutureExt::now_or_never(round.as_mut());
         assert!(outcome.is_none(), "{outcome:?}");
     }

@@ -146,6 +146,11 @@ impl Scenario {
     /// # Errors
     /// No scenario has this name.
     pub fn named(name: &str) -> Result<Scenario, UnknownScenario> {
+        // Scripts and logs of sweeps from 0.2.0 call the random run `life`.
+        if name == "life" {
+            return Ok(Scenario::RandomRun);
+        }
+
         let failing = Failing::ALL.map(Scenario::Failing);
         let leaks = Leak::ALL.map(Scenario::Leak);
         let mut all = Scenario::all().into_iter().chain(failing).chain(leaks);

@@ -32,90 +32,52 @@
 //!
 //! Deliberately absent: actors, databases, arguments and terminals.
 
-mod access;
-mod access_key;
 mod admin;
-mod bucket;
-mod client;
-pub mod cluster;
-mod context;
-mod copying;
-pub mod diagnosis;
-mod download;
-mod error;
-pub mod failure;
-mod flow;
-mod hedging;
-mod invitation;
-mod joining;
-mod leader;
-mod listing;
-pub mod local_file;
-mod memory;
-mod mirror;
-pub mod naming;
-mod object;
-mod peer_health;
-mod prepared;
-mod progress;
-pub mod rate_limit;
-mod references;
-mod removal;
-pub mod report;
-mod restoring;
+mod files;
+mod operator;
 #[doc(hidden)]
 pub mod sample;
-pub mod secret_file;
-mod session;
-mod settings;
-mod snapshot;
-mod source;
-mod sparse;
-mod threads;
-mod tree;
-mod upkeep;
-mod upload;
-mod usage;
-mod verification;
-mod waiter;
-pub mod why;
-mod writer;
 
-pub use access::{Grants, Users};
-pub use access_key::AccessKeys;
-pub use admin::{
+pub use admin::secret_file;
+pub use files::cluster;
+pub use operator::{diagnosis, failure, local_file, naming, rate_limit, report, why};
+
+pub use admin::access::{Grants, Users};
+pub use admin::access_key::AccessKeys;
+pub use admin::cluster::{
     Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostReference, MemberDescriptions,
     MetadataCheck, NodeChoice, NodeReport, PreparedDescent, UpgradeStatus,
 };
-pub use bucket::Buckets;
-pub use client::Client;
-pub use copying::CopiedFiles;
-pub use download::{DownloadRequest, FileReader, FileRevision, SpanKind};
-pub use error::{ClientError, ErrorKind, TransferFailure};
-pub use invitation::{InvalidInvitation, Invitation};
-pub use joining::Joining;
-pub use listing::{ListedName, Listing};
-pub use memory::TransferMemory;
-pub use mirror::{
+pub use admin::invitation::{InvalidInvitation, Invitation};
+pub use admin::joining::Joining;
+pub use admin::mirror::{
     ComparedBytes, MirrorDifference, MirrorError, MirrorRunner, MirrorVerification, Mirrors, RoundLimits,
     RoundProgress, TargetOptions,
 };
-pub use object::Objects;
-pub use progress::{AlreadyStored, Progress};
-pub use references::{AppliedReplication, KeptCopies, ReferenceListing};
-pub use removal::Removal;
-pub use restoring::{EarlierOperation, Restoration, RestoreScope};
-pub use session::{Session, Sessions};
-pub use settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
-pub use snapshot::{Rollback, RollbackRequest, Snapshots};
-pub use source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
-pub use sparse::{LocalCopy, SparseLayout};
-pub use threads::ThreadTraffic;
-pub use tree::Tree;
-pub use upload::{Resume, StageRequest, StagedUpload, UploadRequest};
-pub use verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
-pub use waiter::Waiter;
-pub use writer::{CommitTries, FileChange, FileMerge, FileWriter, Merging, Replace};
+pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
+pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
+pub use admin::rollback::{Rollback, RollbackRequest};
+pub use admin::verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
+pub use files::bucket::Buckets;
+pub use files::client::Client;
+pub use files::copying::CopiedFiles;
+pub use files::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
+pub use files::error::{ClientError, ErrorKind, TransferFailure};
+pub use files::listing::{ListedName, Listing};
+pub use files::memory::TransferMemory;
+pub use files::object::Objects;
+pub use files::progress::{AlreadyStored, Progress};
+pub use files::removal::Removal;
+pub use files::session::{Session, Sessions};
+pub use files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
+pub use files::snapshot::Snapshots;
+pub use files::source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
+pub use files::sparse::{LocalCopy, SparseLayout};
+pub use files::threads::ThreadTraffic;
+pub use files::tree::Tree;
+pub use files::upload::{Resume, StageRequest, StagedUpload, UploadRequest};
+pub use files::waiter::Waiter;
+pub use files::writer::{CommitTries, FileChange, FileMerge, FileWriter, Merging, Replace};
 
 pub use dfs_core::id::{InodeId, OperationId, Revision, SessionId};
 pub use dfs_core::name::{FileName, NameBytes};

@@ -2,7 +2,7 @@
 
 #![allow(missing_docs)]
 
-use crate::NodeReport;
+use crate::admin::cluster::NodeReport;
 use dfs_core::build::{Build, GitCommit, Version};
 use dfs_core::capacity::UsableSpace;
 use dfs_core::id::{

@@ -1,0 +1,72 @@
+//! Shows which builds the nodes run, and finalizes an upgrade.
+
+use super::Admin;
+use crate::files::error::{ClientError, Subject};
+use dfs_core::build::Build;
+use dfs_core::format::FormatLevel;
+use dfs_core::id::NodeName;
+use dfs_core::wire::metadata::{NodeMode, RaiseLevel, TakeSnapshot};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Pause between two checks whether a Raft snapshot is complete.
+const SNAPSHOT_POLL: Duration = Duration::from_millis(250);
+
+/// The format level of a cluster, and the builds of its nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpgradeStatus {
+    /// The formats that the cluster uses.
+    pub level: FormatLevel,
+    /// All nodes that are not removed, metadata nodes first. A storage node has the build of its last start. That of a metadata node
+    /// is absent if it does not respond.
+    pub nodes: Vec<(NodeName, Option<Build>)>,
+}
+
+impl UpgradeStatus {
+    /// Returns the level that the newest build supports, if the cluster does not have it yet.
+    #[must_use]
+    pub fn next_level(&self) -> Option<FormatLevel> {
+        let levels = self.nodes.iter().filter_map(|(_, build)| build.map(|build| build.levels.newest));
+        levels.max().filter(|next| *next > self.level)
+    }
+
+    /// Returns the nodes that are not known to support [`UpgradeStatus::next_level`].
+    #[must_use]
+    pub fn lacking(&self) -> Vec<NodeName> {
+        let Some(next) = self.next_level() else { return Vec::new() };
+        let lacking =
+            self.nodes.iter().filter(|(_, build)| build.is_none_or(|build| build.levels.check(next).is_err()));
+        lacking.map(|(node, _)| *node).collect()
+    }
+}
+
+impl Admin {
+    /// Returns the format level of the cluster, and the builds of its nodes.
+    pub async fn upgrade_status(&self) -> Result<UpgradeStatus, ClientError> {
+        let (level, nodes) = (self.status().await?.level, self.nodes().await?);
+        let members = self.describe_members(&nodes.metadata).await;
+        let metadata = nodes.metadata.iter().map(|member| member.address.node);
+        let metadata = metadata.map(|node| (NodeName::metadata(node), members.get(&node).map(|member| member.build)));
+        let storage = nodes.storage.iter().filter(|node| node.mode != NodeMode::Removed);
+        let storage = storage.map(|node| (NodeName::storage(node.address.node), Some(node.build)));
+        Ok(UpgradeStatus { level, nodes: metadata.chain(storage).collect() })
+    }
+
+    /// Lets the metadata leader write a Raft snapshot with all changes so far, and waits for it.
+    pub async fn take_raft_snapshot(&self) -> Result<(), ClientError> {
+        let request = TakeSnapshot { index: self.status().await?.applied };
+        while !self.0.leader.ask(&request, Subject::Cluster).await? {
+            sleep(SNAPSHOT_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Raises the format level of the cluster. Builds without it can never run in the cluster again. Returns false if the cluster
+    /// already has this level or a higher one.
+    ///
+    /// # Errors
+    /// A node that is not removed lacks support for the level, or a metadata node does not respond.
+    pub async fn raise_level(&self, level: FormatLevel) -> Result<bool, ClientError> {
+        self.0.ask_once(&RaiseLevel { level }, Subject::Cluster).await
+    }
+}

@@ -1,0 +1,176 @@
+//! The operations on invitations, hosts and the certificates that a cluster signs.
+
+use crate::admin::cluster::Admin;
+use crate::admin::invitation::Invitation;
+use crate::files::context::ClientContext;
+use crate::files::error::{ClientError, Subject};
+use dfs_core::id::NodeId;
+use dfs_core::id::{History, KeyId, NodeName, Role};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::wire::metadata::ReportHost;
+use dfs_core::wire::metadata::{
+    InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder, ListHolders,
+    ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, RevokeIssuers, SetIssuer,
+};
+use dfs_transport::address::HostAddress;
+use dfs_transport::identity::Identity;
+use dfs_transport::key::OwnKey;
+use dfs_transport::renewal::RenewalError;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the metadata nodes have to sign their certificates with a new issuer.
+const ROTATION_WAIT: Duration = Duration::from_secs(10);
+const ROTATION_POLL: Duration = Duration::from_millis(200);
+
+/// The operations on invitations, hosts and certificates. See [`Client::joining`](crate::Client::joining).
+#[derive(Clone, Copy, Debug)]
+pub struct Joining<'c>(pub(crate) &'c Arc<ClientContext>);
+
+impl Joining<'_> {
+    /// Returns the certificates and the key of this client.
+    #[must_use]
+    pub fn credentials(&self) -> &Identity {
+        self.0.endpoint.credentials()
+    }
+
+    /// Sends the report of the service of a machine. Returns those of its storage nodes that are silent or refuse chunks.
+    pub async fn report_host(&self, report: &ReportHost) -> Result<Vec<NodeId>, ClientError> {
+        self.0.leader.ask(report, Subject::Cluster).await
+    }
+
+    /// Makes an invitation that can be used `uses` times within `validity`. Only administrators can.
+    ///
+    /// # Errors
+    /// [`JoinRefusal::NoIssuer`] if the certificates of the cluster come from an authority outside.
+    pub async fn invite(&self, role: InvitedRole, uses: u32, validity: Duration) -> Result<Invitation, ClientError> {
+        let key = OwnKey::generate(&self.0.world);
+        let request = Invite { key: key.public(), role: role.clone(), uses, validity };
+        let certificate = self.0.leader.ask(&request, Subject::Cluster).await?;
+        let expires = Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
+        let leadership = self.0.leader.who_leads().await?;
+        let names = self.0.leader.seeds().iter().filter(|seed| matches!(seed, HostAddress::Name { .. })).cloned();
+        Ok(Invitation {
+            cluster: leadership.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id,
+            addresses: names.chain(leadership.members.iter().map(|member| member.address.into())).collect(),
+            role,
+            created: WallTime(expires.0.saturating_sub(whole_milliseconds(validity))),
+            expires,
+            root: self.credentials().root().to_vec(),
+            certificate,
+            key: key.0,
+        })
+    }
+
+    /// Lists the invitations that have not expired.
+    pub async fn invitations(&self) -> Result<Vec<InvitationInfo>, ClientError> {
+        self.0.leader.ask(&ListInvitations {}, Subject::Cluster).await
+    }
+
+    /// Revokes an invitation. Returns false if it was revoked before.
+    pub async fn revoke_invitation(&self, key: KeyId) -> Result<bool, ClientError> {
+        self.0.leader.ask(&RevokeInvitation { key }, Subject::Cluster).await
+    }
+
+    /// Gets certificates for the key of a user or host, and for those of the host's new nodes. `name` is what a new host wants to be
+    /// called. This client has an [invitation](Invitation::client), or is a host that adds disks. The same keys get the same names again.
+    ///
+    /// # Errors
+    /// A [`JoinRefusal`]. No invitation is used then.
+    pub async fn join(&self, holder: OwnKey, name: &str, nodes: &[(Role, OwnKey)]) -> Result<Joined, ClientError> {
+        let sender = self.0.endpoint.key_id();
+        let request = Join {
+            holder: holder.prove(sender),
+            name: name.to_owned(),
+            nodes: nodes.iter().map(|(role, key)| (*role, key.prove(sender))).collect(),
+            time: self.0.world.wall_clock.now(),
+        };
+        let joined = self.0.leader.ask(&request, Subject::Cluster).await?;
+        let is_complete = joined.certificates.len() == nodes.len() + 1;
+        if is_complete { Ok(joined) } else { Err(ClientError::InvalidReply("a certificate is missing")) }
+    }
+
+    /// Makes the leader try to connect to these addresses, for a second. Users can name none, and learn only the leader's time.
+    pub async fn probe(&self, targets: Vec<(Role, SocketAddr)>) -> Result<ProbedPorts, ClientError> {
+        self.0.leader.ask(&ProbePorts { targets }, Subject::Cluster).await
+    }
+
+    /// Renews the certificate of this client now.
+    ///
+    /// # Errors
+    /// The cluster signs no certificates, or refuses this key.
+    pub async fn renew(&self) -> Result<(), RenewalError> {
+        let no_issuer =
+            || RenewalError::Call(dfs_transport::exchange::CallError::Refused(JoinRefusal::NoIssuer.into()));
+        self.0.upkeep.as_ref().ok_or_else(no_issuer)?.renewer.renew().await
+    }
+
+    /// Returns true if an administrator has this name. The caller must be one.
+    pub async fn has_administrator(&self, name: &str) -> Result<bool, ClientError> {
+        // The cluster does not list an administrator from the recovery key until its first renewal.
+        Ok(self.0.endpoint.identity().name == name
+            || self.holders().await?.iter().any(|(_, holder)| holder.role == Role::Admin && holder.name == name))
+    }
+
+    /// Lists the keys that the cluster has certified, with their holders.
+    pub async fn holders(&self) -> Result<Vec<(KeyId, KeyHolder)>, ClientError> {
+        let mut holders: Vec<(KeyId, KeyHolder)> = Vec::new();
+        loop {
+            let after = holders.last().map(|(key, _)| *key);
+            let page = self.0.leader.ask(&ListHolders { after }, Subject::Cluster).await?;
+            if page.last().is_none_or(|(key, _)| Some(*key) <= after) {
+                return Ok(holders);
+            }
+            holders.extend(page);
+        }
+    }
+
+    /// Removes a host whose nodes were removed, and revokes all its keys.
+    pub async fn remove_host(&self, name: &str) -> Result<(), ClientError> {
+        self.0.ask_once(&RemoveHost { name: name.to_owned() }, Subject::Cluster).await
+    }
+
+    /// Lists the issuers that are not revoked. The cluster signs with the last one.
+    pub async fn issuers(&self) -> Result<Vec<IssuerInfo>, ClientError> {
+        self.0.leader.ask(&ListIssuers {}, Subject::Cluster).await
+    }
+
+    /// Returns the history of the metadata, which a new issuer must name.
+    pub async fn history(&self) -> Result<History, ClientError> {
+        // Another node than the leader may not know the cluster yet.
+        self.issuers().await?;
+        Ok(self.0.leader.who_leads().await?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.history)
+    }
+
+    /// Makes the cluster sign with a new issuer. The certificates of the earlier ones stay valid.
+    pub async fn set_issuer(&self, issuer: &SetIssuer) -> Result<(), ClientError> {
+        self.0.ask_once(issuer, Subject::Cluster).await
+    }
+
+    /// Makes the cluster sign with a new issuer, and revokes the earlier ones. Everybody else renews when a node refuses the old certificate.
+    /// Returns the metadata nodes that respond but have not signed their own yet; then nothing is revoked.
+    pub async fn rotate(&self, issuer: &SetIssuer) -> Result<Vec<NodeName>, ClientError> {
+        self.set_issuer(issuer).await?;
+        let (admin, end) = (Admin(self.0.clone()), Instant::now() + ROTATION_WAIT);
+        loop {
+            // Members with the old issuer could no longer hear the leader, and so never learn of the new one.
+            let members = admin.nodes().await?.metadata;
+            let described = admin.describe_members(&members).await;
+            let responding = members.iter().filter(|member| member.responds()).map(|member| member.address.node);
+            let is_late =
+                |node: &_| described.get(node).is_none_or(|member| member.issuer.is_some_and(|own| own != issuer.id));
+            let late: Vec<NodeName> = responding.filter(is_late).map(NodeName::metadata).collect();
+            if late.is_empty() {
+                break;
+            } else if Instant::now() >= end {
+                return Ok(late);
+            }
+            sleep(ROTATION_POLL).await;
+        }
+        self.0.leader.ask(&RevokeIssuers { before: issuer.id }, Subject::Cluster).await?;
+        Ok(Vec::new())
+    }
+}

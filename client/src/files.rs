@@ -1,0 +1,36 @@
+//! The library for files: connections, names, uploads, downloads, sessions, snapshots and objects.
+//!
+//! This is the lowest layer of the crate, and imports neither of the others. Its errors are types that say what went
+//! wrong.
+//!
+//! Deliberately absent: administration, and advice that names a command.
+
+pub(crate) mod bucket;
+pub(crate) mod client;
+pub mod cluster;
+pub(crate) mod context;
+pub(crate) mod copying;
+pub(crate) mod download;
+pub(crate) mod error;
+pub(crate) mod flow;
+pub(crate) mod hedging;
+pub(crate) mod leader;
+pub(crate) mod listing;
+pub(crate) mod memory;
+pub(crate) mod object;
+pub(crate) mod peer_health;
+pub(crate) mod prepared;
+pub(crate) mod progress;
+pub(crate) mod removal;
+pub(crate) mod session;
+pub(crate) mod settings;
+pub(crate) mod snapshot;
+pub(crate) mod source;
+pub(crate) mod sparse;
+pub(crate) mod threads;
+pub(crate) mod tree;
+pub(crate) mod upkeep;
+pub(crate) mod upload;
+pub(crate) mod usage;
+pub(crate) mod waiter;
+pub(crate) mod writer;

@@ -1,0 +1,98 @@
+//! The operations on [`Buckets`]: the top-level directories that S3 gateways serve.
+
+use crate::admin::access::all_pages;
+use crate::files::context::ClientContext;
+use crate::files::error::{ClientError, Subject};
+use crate::files::object::Objects;
+use dfs_core::id::InodeId;
+use dfs_core::wire::metadata::{
+    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket, FindBucket,
+    FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
+};
+use dfs_core::wire::metadata::{BucketRefusal, KeySelection, SetBucketOwner};
+use std::sync::Arc;
+
+/// The operations on buckets. See [`Client::buckets`](crate::Client::buckets).
+///
+/// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`] returns the rule that a
+/// request has broken.
+#[derive(Clone, Copy, Debug)]
+pub struct Buckets<'c>(pub(crate) &'c Arc<ClientContext>);
+
+impl Buckets<'_> {
+    /// Creates a bucket, or makes an existing directory one.
+    ///
+    /// # Errors
+    /// The name is taken, or the owner has as many buckets as it may have.
+    pub async fn create(self, request: &CreateBucket) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(request, Subject::File(&request.name.directory().into())).await
+    }
+
+    /// Removes an empty bucket with its directory. With `keeps_files`, the directory stays and need not be empty.
+    ///
+    /// # Errors
+    /// The bucket is not empty, or this client may not manage it.
+    pub async fn remove(self, bucket: InodeId, keeps_files: bool) -> Result<(), ClientError> {
+        self.0.ask_once(&RemoveBucket { bucket, keeps_files }, Subject::Cluster).await
+    }
+
+    /// Returns what to do if the removal of a bucket has failed because of a file that no listing of objects shows.
+    pub async fn explain_not_empty(self, bucket: InodeId, error: &ClientError) -> Option<String> {
+        error.bucket_refusal().filter(|refusal| **refusal == BucketRefusal::NotEmpty)?;
+        let keys =
+            KeySelection { bucket, prefix: String::new(), delimiter: String::new(), after: String::new(), limit: 1 };
+        let page = Objects(self.0).list(keys).await.ok().filter(|page| page.items.is_empty())?;
+        Some(format!(
+            "the bucket still has {}, which is a link or another file that S3 cannot show; remove it with `dfs-cli rm`",
+            page.hidden.0?
+        ))
+    }
+
+    /// Gives a bucket to another user. Only an administrator may do that.
+    ///
+    /// # Errors
+    /// The bucket or the user does not exist, or the cluster has format level 1.
+    pub async fn set_owner(self, bucket: InodeId, owner: &str) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(&SetBucketOwner { bucket, owner: owner.to_owned() }, Subject::Cluster).await
+    }
+
+    /// Changes one setting of a bucket. Returns the grants that have changed.
+    ///
+    /// # Errors
+    /// The setting does not fit the bucket, or this client may not manage it.
+    pub async fn change(self, bucket: InodeId, change: BucketChange) -> Result<ChangedGrants, ClientError> {
+        self.0.ask_once(&ChangeBucket { bucket, change }, Subject::Cluster).await
+    }
+
+    /// Looks up a bucket by its name.
+    ///
+    /// # Errors
+    /// There is no such bucket.
+    pub async fn find(self, name: &BucketName) -> Result<FoundBucket, ClientError> {
+        self.0.leader.ask(&FindBucket { name: name.clone() }, Subject::Cluster).await
+    }
+
+    /// Returns all settings of a bucket.
+    ///
+    /// # Errors
+    /// There is no such bucket, or this client may not manage it.
+    pub async fn show(self, bucket: InodeId) -> Result<BucketDetails, ClientError> {
+        self.0.leader.ask(&ShowBucket { bucket }, Subject::Cluster).await
+    }
+
+    /// Returns the buckets that this client owns, by name. An administrator gets all.
+    pub async fn list(self) -> Result<Vec<BucketInfo>, ClientError> {
+        all_pages(self.0, Subject::Cluster, |all: &[BucketInfo]| ListBuckets {
+            after: all.last().map(|last| last.name.to_string()),
+        })
+        .await
+    }
+
+    /// Sets how many buckets a user may own.
+    ///
+    /// # Errors
+    /// The user was never added, or this client is no administrator.
+    pub async fn set_limit(self, user: &str, buckets: u32) -> Result<(), ClientError> {
+        self.0.ask_once(&SetBucketLimit { user: user.to_owned(), buckets }, Subject::Cluster).await
+    }
+}

@@ -1,0 +1,463 @@
+//! The [`Client`], through which a program uses one cluster.
+
+mod editing;
+
+use crate::admin::access::{Grants, Users};
+use crate::admin::access_key::AccessKeys;
+use crate::admin::cluster::Admin;
+use crate::admin::joining::Joining;
+use crate::admin::mirror::Mirrors;
+use crate::files::bucket::Buckets;
+use crate::files::cluster::{ClusterFile, ClusterFileStore};
+use crate::files::context::ClientContext;
+use crate::files::download::{self, DownloadRequest, FileReader, FileRevision};
+use crate::files::error::ClientError;
+use crate::files::object::Objects;
+use crate::files::session::Sessions;
+use crate::files::settings::ClientSettings;
+use crate::files::snapshot::Snapshots;
+use crate::files::source::{FileSource, ReaderSource, Source};
+use crate::files::sparse::{LocalCopy, SparseLayout};
+use crate::files::threads::ThreadTraffic;
+use crate::files::tree::Tree;
+use crate::files::upload::{StageRequest, Stager, UploadRequest};
+use crate::files::waiter::Waiter;
+use crate::files::writer::{Destination, FileMerge, Replace, SourceUpload};
+use dfs_core::id::{ClusterId, History, KeyId};
+use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
+use dfs_core::name::FileName;
+use dfs_core::range::FileSpan;
+use dfs_core::time::WallTime;
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::NewObject;
+use dfs_core::wire::metadata::{
+    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, Signer, UploadTarget,
+};
+use dfs_transport::address::HostAddress;
+use dfs_transport::endpoint::{Endpoint, EndpointSettings};
+use dfs_transport::identity::{Identity, PeerIdentity};
+use dfs_transport::world::World;
+use futures_util::future::join_all;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::{Bound, RangeBounds};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::io::AsyncRead;
+
+/// A handle to one cluster, which reads and writes files. [`Client::tree`] and [`Client::admin`] have the other operations.
+/// Clones share the network connections.
+///
+/// To cancel a method, drop its future. If the cluster does not respond, a method fails after a timeout from
+/// [`ClientSettings`]. In that case, a change such as a deletion may or may not have taken effect. If the method
+/// succeeds, the change took effect exactly once, even if the client had to repeat the request.
+#[derive(Clone, Debug)]
+pub struct Client {
+    pub(crate) context: Arc<ClientContext>,
+    tree: Tree,
+    admin: Admin,
+}
+
+impl Client {
+    /// Connects to a cluster. `cluster` is the path of the cluster's directory or [cluster file](ClusterFile). Must be
+    /// called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// The cluster file is missing or invalid, or no metadata node responds.
+    pub async fn connect(cluster: impl AsRef<Path>) -> Result<Client, ClientError> {
+        let client = Client::from_file(&World::production("client"), cluster.as_ref(), ClientSettings::default())?;
+        client.admin().who_leads().await?;
+        Ok(client)
+    }
+
+    /// Creates a client from a cluster's directory or [cluster file](ClusterFile). It sends nothing before its first request,
+    /// and uses a renewed certificate within ten seconds.
+    ///
+    /// # Errors
+    /// The cluster file is missing or invalid, or the local socket cannot be opened.
+    pub fn from_file(world: &World, cluster: &Path, settings: ClientSettings) -> Result<Client, ClientError> {
+        let file = ClusterFile::find(cluster)?;
+        let settings = ClientSettings { cluster: settings.cluster.or(file.cluster), ..settings };
+        Client::bind(world, file.identity()?, file.addresses.clone(), settings, Some(file.store()))
+    }
+
+    /// Creates a client without a cluster file. `world` provides the clock, randomness and sockets; `seeds` are
+    /// addresses of metadata nodes, such as [`SocketAddr`]s. The client sends nothing before its first request.
+    ///
+    /// # Errors
+    /// `seeds` is empty, or the local socket cannot be opened.
+    pub fn new(
+        world: &World,
+        identity: Identity,
+        seeds: impl IntoIterator<Item: Into<HostAddress>>,
+        settings: ClientSettings,
+    ) -> Result<Client, ClientError> {
+        Client::bind(world, identity, seeds.into_iter().map(Into::into).collect(), settings, None)
+    }
+
+    fn bind(
+        world: &World,
+        identity: Identity,
+        seeds: Vec<HostAddress>,
+        settings: ClientSettings,
+        file: Option<ClusterFileStore>,
+    ) -> Result<Client, ClientError> {
+        let first = seeds.first().ok_or(ClientError::NoSeeds)?;
+        let bind = |listen: SocketAddr| {
+            let usual = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
+            let max_udp_payload = settings.max_udp_payload.unwrap_or(usual.max_udp_payload);
+            Endpoint::bind(
+                world,
+                identity.clone(),
+                EndpointSettings { max_udp_payload, large_packets: settings.large_packets, ..usual },
+            )
+        };
+        let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
+        let endpoint = match (settings.listen, first) {
+            (Some(listen), _) => bind(listen),
+            (None, HostAddress::Ip(SocketAddr::V4(_))) => bind(any_v4),
+            // An IPv6 socket can also send to IPv4 addresses.
+            (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
+        }?;
+        Ok(Client::with_context(ClientContext::new(world, endpoint, seeds, settings, file)))
+    }
+
+    fn with_context(context: ClientContext) -> Client {
+        let context = Arc::new(context);
+        Client { tree: Tree::new(context.clone()), admin: Admin(context.clone()), context }
+    }
+
+    /// Returns a client whose requests have the rights of `signer`. This client needs the certificate of a gateway.
+    ///
+    /// The call is cheap. Both clients share their connections and what they know about the nodes, but nothing about files.
+    #[must_use]
+    pub fn signed_by(&self, signer: Signer) -> Client {
+        Client::with_context(self.context.signed_by(signer, None))
+    }
+
+    /// Like [`Client::signed_by`], for one request that `waiter` has made.
+    ///
+    /// Once the waiter has gone, changes fail with [`ClientError::Abandoned`]. The leader refuses changes that were in transit for too long.
+    #[must_use]
+    pub fn signed_for(&self, signer: Signer, waiter: Arc<dyn Waiter>) -> Client {
+        Client::with_context(self.context.signed_by(signer, Some(waiter)))
+    }
+
+    /// Returns the operations on names: listing, renaming, copying, deleting and restoring.
+    #[must_use]
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
+    /// Returns the operations that show and change the cluster itself.
+    #[must_use]
+    pub fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// Returns the operations on invitations, hosts and certificates.
+    #[must_use]
+    pub fn joining(&self) -> Joining<'_> {
+        Joining(&self.context)
+    }
+
+    /// Returns the operations on sessions and their locks.
+    #[must_use]
+    pub fn sessions(&self) -> Sessions<'_> {
+        Sessions(&self.context)
+    }
+
+    /// Returns the operations on the snapshots of a directory. `None` is the root of the tree.
+    #[must_use]
+    pub fn snapshots(&self, directory: Option<FileName>) -> Snapshots {
+        Snapshots { tree: self.tree().clone(), directory }
+    }
+
+    /// Returns the operations on the mirror of a directory. `None` is the root of the tree.
+    #[must_use]
+    pub fn mirrors(&self, directory: Option<FileName>) -> Mirrors {
+        Mirrors(self.snapshots(directory))
+    }
+
+    /// Returns the operations on users and groups.
+    #[must_use]
+    pub fn users(&self) -> Users<'_> {
+        Users(&self.context)
+    }
+
+    /// Returns the operations on grants.
+    #[must_use]
+    pub fn grants(&self) -> Grants<'_> {
+        Grants(&self.context)
+    }
+
+    /// Returns the operations on buckets.
+    #[must_use]
+    pub fn buckets(&self) -> Buckets<'_> {
+        Buckets(&self.context)
+    }
+
+    /// Returns the operations on the objects in buckets.
+    #[must_use]
+    pub fn objects(&self) -> Objects<'_> {
+        Objects(&self.context)
+    }
+
+    /// Returns the operations on access keys.
+    #[must_use]
+    pub fn access_keys(&self) -> AccessKeys<'_> {
+        AccessKeys(&self.context)
+    }
+
+    /// Returns the id of the cluster, once a metadata node has responded.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.context.endpoint.cluster().map(|cluster| cluster.id)
+    }
+
+    /// Returns the role and the name in the client's certificate.
+    #[must_use]
+    pub fn identity(&self) -> &PeerIdentity {
+        self.context.endpoint.identity()
+    }
+
+    /// Returns the id of the client's key.
+    #[must_use]
+    pub fn key_id(&self) -> KeyId {
+        self.context.endpoint.key_id()
+    }
+
+    /// Returns when the client's certificate expires.
+    #[must_use]
+    pub fn certificate_expires(&self) -> WallTime {
+        self.context.endpoint.certificate_expires()
+    }
+
+    /// Returns the history of the metadata that this client has last seen. A recovery of the cluster changes it.
+    #[must_use]
+    pub fn history(&self) -> Option<History> {
+        self.context.endpoint.cluster().map(|cluster| cluster.history)
+    }
+
+    /// Creates a file from bytes, such as `&b"text"[..]`, or from everything that a reader delivers. Returns once the
+    /// file is durable.
+    ///
+    /// # Errors
+    /// The same as for [`Client::upload`].
+    pub async fn put(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
+        let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
+        self.upload(ReaderSource(content), request).await
+    }
+
+    /// Uploads the local file at `path` as a new file with the same modification time. Returns once the new file is
+    /// durable.
+    ///
+    /// # Errors
+    /// The same as for [`Client::upload`].
+    pub async fn put_file(&self, name: &str, path: impl AsRef<Path>) -> Result<FileInfo, ClientError> {
+        let name = FileName::new(name)?;
+        let source = FileSource::open(&self.context.world.scope, path.as_ref()).await.map_err(ClientError::Source)?;
+        let attributes = source.attributes().unwrap_or_else(|| self.context.world.wall_clock.now().into());
+        self.upload(source, UploadRequest::new(name, attributes)).await
+    }
+
+    /// Reads a whole file of at most 64 MiB into memory. For larger files, use [`Client::read`].
+    ///
+    /// # Errors
+    /// The file does not exist, is larger than 64 MiB or cannot be read.
+    pub async fn get(&self, name: &str) -> Result<Vec<u8>, ClientError> {
+        let reader = self.read(name, ..).await?;
+        match reader.remaining() {
+            size if size > CLIENT_IN_FLIGHT_BYTES as u64 => Err(ClientError::TooLargeForMemory { size }),
+            _ => reader.read_all().await,
+        }
+    }
+
+    /// Opens a file to read a range of its bytes, such as `..` or `0..4096`. A range that extends beyond the end of the
+    /// file is shortened.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub async fn read(&self, name: &str, range: impl RangeBounds<u64>) -> Result<FileReader, ClientError> {
+        let (file, locations) = self.look_up(FileName::new(name)?.into()).await?;
+        let first = match range.start_bound() {
+            Bound::Included(first) => *first,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        let offset = first.min(file.size);
+        let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
+        Ok(FileReader::new(
+            Arc::clone(&self.context),
+            FileRevision::new(file),
+            locations,
+            vec![span],
+            &DownloadRequest::default(),
+        ))
+    }
+
+    /// Creates a file with the bytes of `source`. The file becomes visible under its name once a majority of the copies
+    /// of every chunk is durable. If the upload fails, no part of the file is visible. The file gets the
+    /// [holes](Source::skip_holes) of the source, except in an append.
+    ///
+    /// # Errors
+    /// A file with this name already exists, the source cannot be read, or too few storage nodes are available.
+    pub async fn upload(&self, mut source: impl Source, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
+        let new = NewInode { id: None, attributes: request.attributes, replication: request.replication };
+        let destination = Destination::name(&self.tree, request.name.clone().into(), request.replace, new);
+        let layout = match request.replace {
+            Replace::Append => None,
+            _ => source.skip_holes().await.map_err(ClientError::of_source)?,
+        };
+        self.write((source, layout), StageRequest::from(&request), destination).await
+    }
+
+    /// Like [`Client::upload`] for a regular file that is an object from its first moment, with digests and properties that are
+    /// known beforehand. `request.name` is the whole name of its key. Its condition decides whether an object is replaced.
+    ///
+    /// # Errors
+    /// Those of [`Client::upload`], and the rules of buckets.
+    pub async fn upload_object(
+        &self,
+        mut source: impl Source,
+        request: UploadRequest<'_>,
+        object: NewObject,
+    ) -> Result<FileInfo, ClientError> {
+        let layout = source.skip_holes().await.map_err(ClientError::of_source)?;
+        self.write((source, layout), StageRequest::from(&request), Destination::object(object, request.attributes))
+            .await
+    }
+
+    /// Opens one revision of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].
+    ///
+    /// # Errors
+    /// The requested range begins beyond the end of the file.
+    pub fn download(&self, file: &FileInfo, request: &DownloadRequest) -> Result<FileReader, ClientError> {
+        Ok(self.read_revision(FileRevision::new(file.clone()), vec![request.span(file)?], request))
+    }
+
+    /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
+    /// request to the metadata leader.
+    pub async fn open(
+        &self,
+        target: impl Into<FileTarget>,
+        request: &DownloadRequest,
+    ) -> Result<FileReader, ClientError> {
+        let (file, locations) = self.look_up(target.into()).await?;
+        let span = request.span(&file)?;
+        Ok(FileReader::new(Arc::clone(&self.context), FileRevision::new(file), locations, vec![span], request))
+    }
+
+    async fn look_up(&self, target: FileTarget) -> Result<(FileInfo, GroupPage), ClientError> {
+        match self.tree().open(target.clone()).await? {
+            OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } => Ok((file, locations)),
+            _ => Err(ClientError::NotFound { target }),
+        }
+    }
+
+    /// Compares a local copy, such as a partial download, with a file in the cluster. Returns how many bytes at
+    /// the start of the copy match the file, counted in whole chunks and holes. The cluster sends only checksums. If
+    /// reading `copy` fails, the comparison ends there.
+    ///
+    /// # Errors
+    /// This revision of the file no longer exists.
+    pub async fn verified_prefix(&self, file: &FileInfo, copy: impl LocalCopy) -> Result<u64, ClientError> {
+        download::verified_prefix(&self.context, file, copy).await
+    }
+
+    /// Appends everything that a reader delivers to a file, or creates the file. Several clients can append to the same
+    /// file. The bytes of each call stay together.
+    ///
+    /// # Errors
+    /// The same as for [`Client::upload`].
+    pub async fn append(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
+        let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
+        self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request }).await
+    }
+
+    /// Writes everything that a reader delivers over the bytes of a file from `offset` on, in one atomic step. The file keeps
+    /// its inode, and grows if necessary.
+    ///
+    /// # Errors
+    /// [`ClientError::Replaced`] if the bytes of the file have changed since `file` was looked up. The other errors are those of
+    /// [`Client::upload`].
+    pub async fn overwrite(
+        &self,
+        file: &FileInfo,
+        offset: u64,
+        content: impl AsyncRead + Send + Unpin,
+    ) -> Result<FileInfo, ClientError> {
+        let request =
+            StageRequest { chunk_size: Some(file.chunk_size), ..StageRequest::new(UploadTarget::Inode(file.inode)) };
+        let destination = Destination::range(file, offset, self.context.world.wall_clock.now().into());
+        self.write((ReaderSource(content), None), request, destination).await
+    }
+
+    async fn write(
+        &self,
+        (source, layout): (impl Source, Option<SparseLayout>),
+        request: StageRequest<'_>,
+        destination: Destination<'_>,
+    ) -> Result<FileInfo, ClientError> {
+        let (writer, overwrites) = (self.writer().with_progress(request.progress), destination.overwrites());
+        let mut upload = SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
+        let committed = writer.write(&mut upload).await;
+        Box::pin(upload.finish(committed.as_ref().err())).await;
+        let committed = committed?;
+        // A write that leaves no waste itself does not wait for that of others.
+        let merge = FileMerge::after(&committed).filter(|_| overwrites || !committed.crowded.is_empty());
+        if let Some(mut merge) = merge
+            && let Err(error) = Box::pin(merge.run(&self.context, false)).await
+        {
+            tracing::warn!(name = %committed.file.name, %error, "the bytes are stored, but the file could not be merged");
+        }
+        Ok(committed.file)
+    }
+
+    /// Returns the number of bytes that this client has sent, counted as UDP payload.
+    #[must_use]
+    pub fn sent_bytes(&self) -> u64 {
+        self.traffic().iter().map(|thread| thread.sent_bytes).sum()
+    }
+
+    /// Returns what the socket of each thread has sent and received, beginning with the client's own.
+    #[must_use]
+    pub fn traffic(&self) -> Vec<ThreadTraffic> {
+        self.endpoints().iter().map(ThreadTraffic::of).collect()
+    }
+
+    fn endpoints(&self) -> Vec<Endpoint> {
+        [vec![self.context.endpoint.clone()], self.context.threads.endpoints()].concat()
+    }
+
+    /// Returns how many chunks of this size a transfer moves at once if it has `asked` for that many. The default grows with the
+    /// round trip to the cluster, once there is a connection.
+    #[must_use]
+    pub fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
+        self.context.parallel_chunks(asked, chunk_size)
+    }
+
+    /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
+    /// connection for chunks.
+    #[must_use]
+    pub fn largest_datagram(&self) -> Option<u16> {
+        self.context.peers.largest_datagram()
+    }
+
+    /// Returns true if erasure coding is on in the cluster. The result can be half a minute old.
+    pub async fn is_coding(&self) -> Result<bool, ClientError> {
+        self.context.leader.is_coding().await
+    }
+
+    /// Closes all connections and notifies the nodes. Operations in progress fail. A certificate that is due is renewed first.
+    pub async fn close(&self) {
+        if let Some(upkeep) = &self.context.upkeep {
+            upkeep.finish().await;
+        }
+        join_all(self.endpoints().iter().map(Endpoint::close)).await;
+    }
+}

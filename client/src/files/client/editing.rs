@@ -1,0 +1,80 @@
+//! What a mount needs: writes of many ranges at once, and reads of one revision.
+
+use super::Client;
+use crate::files::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
+use crate::files::error::ClientError;
+use crate::files::source::Source;
+use crate::files::upload::{self, StageRequest, StagedUpload};
+use crate::files::writer::{FileMerge, FileWriter};
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::GroupPage;
+use std::sync::Arc;
+
+impl Client {
+    /// Makes the bytes of `source` durable, for [`FileChange::stage`](crate::FileChange::stage). No file changes yet. An empty
+    /// source needs no request.
+    ///
+    /// # Errors
+    /// The source cannot be read, too few storage nodes are available, or a commit for the target is certain to fail.
+    pub async fn stage(&self, source: impl Source, request: StageRequest<'_>) -> Result<StagedUpload, ClientError> {
+        upload::stage(&self.context, source, request).await
+    }
+
+    /// Gives up staged bytes that no commit will use, so that they no longer count against quotas. Waits only briefly for the
+    /// metadata leader. Without a reply, the upload expires later.
+    pub async fn abort(&self, upload: StagedUpload) {
+        upload.abort(&self.context).await;
+    }
+
+    /// Returns a writer with default options, which commits staged bytes.
+    #[must_use]
+    pub fn writer(&self) -> FileWriter<'_> {
+        FileWriter::new(&self.context)
+    }
+
+    /// Reads ranges of a file, one after the other. Bytes beyond its end are zero. The request's `range` is ignored.
+    #[must_use]
+    pub fn read_revision(
+        &self,
+        file: Arc<FileRevision>,
+        spans: Vec<FileSpan>,
+        request: &DownloadRequest,
+    ) -> FileReader {
+        self.read_located(file, GroupPage::default(), spans, request)
+    }
+
+    /// Like [`Client::read_revision`], with the locations that [`Tree::open`](crate::Tree::open) has returned for this file. That
+    /// saves a request. Locations that are empty or outdated are requested again.
+    #[must_use]
+    pub fn read_located(
+        &self,
+        file: Arc<FileRevision>,
+        locations: GroupPage,
+        spans: Vec<FileSpan>,
+        request: &DownloadRequest,
+    ) -> FileReader {
+        FileReader::new(Arc::clone(&self.context), file, locations, spans, request)
+    }
+
+    /// Returns the offset of the first hole or the first data in a range of a revision. Bytes beyond its end are a hole.
+    ///
+    /// # Errors
+    /// The revision no longer exists.
+    pub async fn find_in_revision(
+        &self,
+        file: &FileRevision,
+        span: FileSpan,
+        kind: SpanKind,
+    ) -> Result<Option<u64>, ClientError> {
+        file.find(&self.context, span, kind).await
+    }
+
+    /// Merges the extents of a file, so that it is faster to read and keeps less stored. Its bytes, its revision and its times stay.
+    /// While the file is written, the merge works only a part of the time. It ends early if the file is replaced or deleted.
+    ///
+    /// # Errors
+    /// Bytes cannot be read or stored. Another call continues the merge.
+    pub async fn merge(&self, merge: &mut FileMerge) -> Result<(), ClientError> {
+        merge.run(&self.context, true).await
+    }
+}

@@ -1,0 +1,121 @@
+//! What all operations of a client share: its connections, and what it knows about the nodes.
+
+use crate::files::cluster::ClusterFileStore;
+use crate::files::error::{ClientError, Subject};
+use crate::files::flow::TransferWindow;
+use crate::files::hedging::HedgePolicy;
+use crate::files::leader::LeaderClient;
+use crate::files::peer_health::PeerHealth;
+use crate::files::prepared::PreparedStock;
+use crate::files::session::OwnSessions;
+use crate::files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::files::threads::TransferThreads;
+use crate::files::upkeep::Upkeep;
+use crate::files::waiter::Waiter;
+use dfs_core::id::{OperationId, RequestId};
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey, Signer};
+use dfs_transport::address::HostAddress;
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::peers::Peers;
+use dfs_transport::world::World;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// For how long the error of an upload waits for its abort.
+const ABORT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Additional bytes in flight per second of round-trip time. A chunk takes four round trips, so this gives 128 MiB/s.
+const DISTANT_BYTES_PER_SECOND: f64 = 4.0 * 128.0 * 1024.0 * 1024.0;
+
+/// The state that all operations of a client share. The clients of a gateway's signers differ only in `leader`.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientContext {
+    pub(crate) world: World,
+    pub(crate) settings: ClientSettings,
+    pub(crate) peers: Peers,
+    pub(crate) leader: LeaderClient,
+    pub(crate) peer_health: Arc<PeerHealth>,
+    pub(crate) hedging: Arc<HedgePolicy>,
+    pub(crate) sending: Arc<TransferWindow>,
+    pub(crate) receiving: Arc<TransferWindow>,
+    pub(crate) threads: Arc<TransferThreads>,
+    pub(crate) prepared: Arc<PreparedStock>,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) upkeep: Option<Arc<Upkeep>>,
+    pub(crate) sessions: Arc<OwnSessions>,
+}
+
+impl ClientContext {
+    pub(crate) fn new(
+        world: &World,
+        endpoint: Endpoint,
+        seeds: Vec<HostAddress>,
+        settings: ClientSettings,
+        file: Option<ClusterFileStore>,
+    ) -> ClientContext {
+        ClientContext {
+            upkeep: Upkeep::start(&endpoint, &seeds, file).map(Arc::new),
+            leader: LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone()),
+            peers: endpoint.peers(),
+            peer_health: Arc::new(PeerHealth::new()),
+            hedging: Arc::default(),
+            sessions: Arc::default(),
+            sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
+            receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
+            threads: Arc::new(TransferThreads::new(world, settings.threads)),
+            prepared: Arc::default(),
+            world: world.clone(),
+            settings,
+            endpoint,
+        }
+    }
+
+    /// Implements [`Client::signed_by`](crate::Client::signed_by) and [`Client::signed_for`](crate::Client::signed_for).
+    pub(crate) fn signed_by(&self, signer: Signer, waiter: Option<Arc<dyn Waiter>>) -> ClientContext {
+        let mut context = self.clone();
+        (context.leader.signer, context.leader.waiter) = (Some(signer), waiter);
+        context
+    }
+
+    /// Implements [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    pub(crate) fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
+        let on_the_way = || DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
+        let usual = || PARALLEL_DEFAULT + on_the_way() as usize / chunk_size.bytes() as usize;
+        asked.unwrap_or_else(usual).clamp(1, PARALLEL_MAX)
+    }
+
+    /// Returns the id for a new operation.
+    pub(crate) fn new_operation(&self) -> OperationId {
+        OperationId(self.world.entropy.number())
+    }
+
+    /// Returns the key for a new request, which is an operation of its own.
+    pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
+        let first_tried = self.leader.time().await?;
+        let (id, time) = (RequestId(self.world.entropy.wide_number()), self.world.wall_clock.now().into());
+        Ok(RequestKey { id, first_tried, time, operation: self.new_operation(), session: None })
+    }
+
+    /// Gives up an upload that has failed for good, so that it no longer counts against quotas. If the leader does not respond
+    /// soon, the upload is left to expire.
+    pub(crate) async fn abort(&self, request: AbortUpload) {
+        let aborted = timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
+        if !matches!(aborted, Ok(Ok(_))) {
+            tracing::debug!(blob = %request.blob, "could not abort an upload");
+        }
+    }
+
+    /// Sends a request that takes effect once, however often it has to be repeated. Errors name the `subject`.
+    pub(crate) async fn ask_once<R: Clone>(
+        &self,
+        request: &R,
+        subject: Subject<'_>,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        self.leader.ask_change(&self.new_key().await?.of(request.clone()), subject).await
+    }
+}

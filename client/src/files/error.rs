@@ -1,0 +1,527 @@
+//! All errors of the client.
+//!
+//! Each message is one line that says what is wrong. [`ErrorKind`] says what the caller can do.
+
+use crate::files::cluster::ClusterFileError;
+use crate::files::source::SourceChanged;
+use dfs_core::id::{ChunkId, InodeId, NodeId, NodeName};
+use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
+use dfs_core::maintenance::MaintenanceRisk;
+use dfs_core::model::JoinRefusal;
+use dfs_core::name::{FileName, InvalidName};
+use dfs_core::quorum::DomainShortage;
+use dfs_core::range::BeyondEnd;
+use dfs_core::refusal::Refusal;
+use dfs_core::settings::InvalidSettings;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::SnapshotRefusal;
+use dfs_core::wire::metadata::{BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
+use dfs_transport::address::HostAddress;
+use dfs_transport::endpoint::BindError;
+use dfs_transport::exchange::{CallError, UnreachableReason};
+use dfs_transport::identity::IdentityError;
+use dfs_transport::world::Killed;
+use dfs_transport::world::Stopwatch;
+use std::io;
+use std::time::Duration;
+
+/// Why an operation of the client failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The cluster file is missing or invalid.
+    #[error(transparent)]
+    ClusterFile(#[from] ClusterFileError),
+    /// A certificate or the private key is missing or invalid.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// A file name is invalid.
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    /// The client was created without any address of a metadata node.
+    #[error("no address of a metadata node is given")]
+    NoSeeds,
+    /// The local network socket cannot be opened.
+    #[error("cannot open a socket: {0}")]
+    Bind(#[from] BindError),
+    /// No metadata node has ever responded to this client.
+    #[error("{}", unreachable(tried, cause))]
+    Unreachable {
+        /// Addresses of the metadata nodes that the client tried.
+        tried: Vec<HostAddress>,
+        /// The failure of the last attempt.
+        cause: CallError,
+    },
+    /// Metadata nodes have responded before, but no metadata leader responds now.
+    #[error("no response from the metadata leader for {} s: {cause}", waited.as_secs())]
+    Unavailable {
+        /// How long the client retried the request.
+        waited: Duration,
+        /// The failure of the last attempt.
+        cause: CallError,
+    },
+    /// The requested file does not exist.
+    #[error("{}", missing(target))]
+    NotFound {
+        /// The name, inode or revision of the requested file.
+        target: FileTarget,
+    },
+    /// A file with the requested name already exists.
+    #[error("{name} already exists")]
+    NameExists {
+        /// The name that already exists.
+        name: FileName,
+    },
+    /// Another client has changed or replaced the file that this write expected.
+    #[error("another upload replaced {name} meanwhile")]
+    Replaced {
+        /// The name of the replaced file.
+        name: FileName,
+    },
+    /// Too few storage nodes are available for a durable write.
+    #[error("a durable write needs {needed} storage nodes, and {available} can take work now")]
+    TooFewNodes {
+        /// Number of storage nodes that a durable write needs.
+        needed: u8,
+        /// Number of storage nodes that accept new data now.
+        available: u32,
+    },
+    /// The available storage nodes are on too few hosts, or in too few racks or zones, for a durable write.
+    #[error("{0}")]
+    TooFewDomains(DomainShortage),
+    /// The cluster no longer accepts this upload: it has expired or was aborted, or another client has resumed it.
+    #[error("the upload of {name} is gone: another run of it took over, or it expired or was aborted")]
+    UploadGone {
+        /// Name of the file that was being uploaded.
+        name: FileName,
+    },
+    /// Chunks, writes or the majority of the metadata nodes would be unavailable while this node is away.
+    #[error("{node} is needed: without it, {risk}")]
+    NodeIndispensable {
+        /// The node.
+        node: NodeName,
+        /// What would be unavailable.
+        risk: MaintenanceRisk,
+    },
+    /// The requested cluster settings contradict each other.
+    #[error(transparent)]
+    Settings(InvalidSettings),
+    /// The request would raise the usage of a directory above its quota.
+    #[error("{0}")]
+    QuotaExceeded(Box<QuotaExcess>),
+    /// The cluster refused the request for a reason that has no variant of its own in `ClientError`.
+    #[error("{}", refused(.0))]
+    Refused(Refusal),
+    /// The metadata leader sent an invalid reply. The text says what is wrong.
+    #[error("invalid reply from the metadata leader: {0}")]
+    InvalidReply(&'static str),
+    /// The requested range begins beyond the end of the file.
+    #[error(transparent)]
+    RangeBeyondEnd(#[from] BeyondEnd),
+    /// The file is too large for [`Client::get`](crate::Client::get), which reads whole files into memory.
+    #[error("the file has {}, too many to read into memory at once", ByteCount(*size))]
+    TooLargeForMemory {
+        /// Size of the file in bytes.
+        size: u64,
+    },
+    /// The file has more than 2³² chunks. Larger chunks allow a larger file.
+    #[error("the file is too large for its chunk size")]
+    TooManyChunks,
+    /// An upload could not make a chunk durable on any of the storage nodes that it tried.
+    #[error("chunk {chunk} did not become durable for {} s: {cause}", waited.as_secs())]
+    ChunkUnwritable {
+        /// The chunk that could not be stored.
+        chunk: ChunkId,
+        /// How long writes of this chunk's group (up to 16 consecutive chunks) have kept failing.
+        waited: Duration,
+        /// The failure of the last attempt to write the chunk.
+        cause: TransferFailure,
+    },
+    /// A chunk cannot be read from any storage node.
+    #[error("chunk {chunk} cannot be read: {}", listed(attempts))]
+    ChunkUnreadable {
+        /// The chunk that could not be read.
+        chunk: ChunkId,
+        /// The storage nodes that were tried, each with its last failure.
+        attempts: Vec<(NodeId, TransferFailure)>,
+    },
+    /// The source of an upload cannot be read.
+    #[error("cannot read the source: {0}")]
+    Source(io::Error),
+    /// The source changed during the upload.
+    #[error("{what} changed during the upload")]
+    SourceChanged {
+        /// What the error message calls the source, usually its path.
+        what: String,
+    },
+    /// The source of an upload delivered more or fewer bytes than the size that it had reported.
+    #[error("the source has {given} bytes instead of {said}")]
+    SourceSize {
+        /// Size of the source in bytes, as reported when the upload began.
+        said: u64,
+        /// Number of bytes that were read from the source.
+        given: u64,
+    },
+    /// The client was shut down during the operation.
+    #[error("the client was shut down")]
+    Stopped,
+    /// The [`Waiter`](crate::Waiter) of a change has gone. A try that began earlier may have taken effect.
+    #[error("nobody waits for the result any more")]
+    Abandoned,
+}
+
+/// Groups errors by what a caller can do about them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ErrorKind {
+    /// The cluster does not respond or has no leader. Try again later.
+    Unavailable,
+    /// The file or cluster does not exist.
+    NotFound,
+    /// A file with the requested name already exists.
+    AlreadyExists,
+    /// The request is invalid or not possible.
+    Refused,
+    /// The user lacks a right, or the role of its certificate does not allow the request.
+    Denied,
+    /// A quota is full. Delete files, or have it raised.
+    Quota,
+    /// Data cannot be stored or read. The storage nodes need attention.
+    Storage,
+    /// The cause is on the local machine: a file, a certificate or a socket.
+    Local,
+    /// The source changed during the upload. Upload the source again.
+    Changed,
+}
+
+impl ErrorKind {
+    fn of_bucket(refusal: &BucketRefusal) -> ErrorKind {
+        use BucketRefusal as Rule;
+        match refusal {
+            Rule::NoSuchBucket | Rule::NoSuchVersion | Rule::NoSuchUpload | Rule::NoSuchAccessKey => {
+                ErrorKind::NotFound
+            }
+            Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
+            Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => ErrorKind::Denied,
+            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoSpace | Rule::RemovedBucketsFull => {
+                ErrorKind::Quota
+            }
+            _ => ErrorKind::Refused,
+        }
+    }
+}
+
+impl ClientError {
+    /// Returns true if the cluster cannot do this until it is upgraded and finalized.
+    #[must_use]
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self, ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
+    }
+
+    /// Returns true if a commit has failed, but would succeed with a new upload of the same bytes.
+    #[must_use]
+    pub fn needs_new_upload(&self) -> bool {
+        matches!(
+            self,
+            ClientError::Refused(
+                Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined | Refusal::PreparedForOtherTarget
+            )
+        )
+    }
+
+    /// Returns the rule of buckets, objects or access keys that has refused the request, if that is the error.
+    #[must_use]
+    pub fn bucket_refusal(&self) -> Option<&BucketRefusal> {
+        match self {
+            ClientError::Refused(Refusal::Bucket(refusal)) => Some(refusal),
+            _ => None,
+        }
+    }
+
+    /// Returns the [`ErrorKind`] of this error, which says what a caller can do.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::Abandoned => {
+                ErrorKind::Unavailable
+            }
+            ClientError::NotFound { .. }
+            | ClientError::Refused(Refusal::DirectoryGone)
+            | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
+            ClientError::NameExists { .. } | ClientError::Replaced { .. } => ErrorKind::AlreadyExists,
+            ClientError::Refused(Refusal::UnknownUser { .. }) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::UserExists { .. }) => ErrorKind::AlreadyExists,
+            ClientError::Refused(
+                Refusal::AccessDenied { .. }
+                | Refusal::NotObserver { .. }
+                | Refusal::NotPermitted
+                | Refusal::Revoked
+                | Refusal::UserDisabled { .. }
+                | Refusal::TooYoungToPurge { .. }
+                | Refusal::KeyNotAdmitted { .. },
+            ) => ErrorKind::Denied,
+            ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
+                ErrorKind::Quota
+            }
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot)) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NameTaken)) => ErrorKind::AlreadyExists,
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn)) => {
+                ErrorKind::Denied
+            }
+            ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) => {
+                ErrorKind::Storage
+            }
+            ClientError::Refused(Refusal::Join(JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation)) => {
+                ErrorKind::NotFound
+            }
+            ClientError::Refused(Refusal::Join(JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked)) => {
+                ErrorKind::Denied
+            }
+            ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
+            ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
+            ClientError::NoSeeds
+            | ClientError::Name(_)
+            | ClientError::UploadGone { .. }
+            | ClientError::NodeIndispensable { .. }
+            | ClientError::Settings(_)
+            | ClientError::Refused(_)
+            | ClientError::InvalidReply(_)
+            | ClientError::TooManyChunks
+            | ClientError::TooLargeForMemory { .. }
+            | ClientError::RangeBeyondEnd(_) => ErrorKind::Refused,
+            ClientError::TooFewNodes { .. }
+            | ClientError::TooFewDomains(_)
+            | ClientError::ChunkUnwritable { .. }
+            | ClientError::ChunkUnreadable { .. } => ErrorKind::Storage,
+            ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => ErrorKind::Changed,
+            ClientError::ClusterFile(_)
+            | ClientError::Identity(_)
+            | ClientError::Bind(_)
+            | ClientError::Source(_)
+            | ClientError::Stopped => ErrorKind::Local,
+        }
+    }
+
+    /// Converts an error from reading the source of an upload: to `SourceChanged` if the error wraps a
+    /// [`SourceChanged`], otherwise to `Source`.
+    pub(crate) fn of_source(error: io::Error) -> ClientError {
+        match error.downcast::<SourceChanged>() {
+            Ok(SourceChanged { what }) => ClientError::SourceChanged { what },
+            Err(error) => ClientError::Source(error),
+        }
+    }
+
+    /// Converts a refusal by the metadata leader into an error. `subject` is what the request was about.
+    pub(crate) fn of_refusal(refusal: Refusal, subject: Subject<'_>) -> ClientError {
+        match (refusal, subject) {
+            (Refusal::NotFound, _) => match subject.target() {
+                Some(target) => ClientError::NotFound { target },
+                None => ClientError::Refused(Refusal::NotFound),
+            },
+            (Refusal::UploadGone, Subject::Upload(_) | Subject::Commit(_)) => {
+                ClientError::UploadGone { name: subject.name() }
+            }
+            (
+                Refusal::NameExists,
+                Subject::Upload(_) | Subject::Commit(_) | Subject::NewName(_) | Subject::Move { .. },
+            ) => ClientError::NameExists { name: subject.name() },
+            (Refusal::Replaced, Subject::Commit(_)) => ClientError::Replaced { name: subject.name() },
+            (Refusal::TooFewNodes { needed, available }, _) => ClientError::TooFewNodes { needed, available },
+            (Refusal::TooFewDomains(shortage), _) => ClientError::TooFewDomains(shortage),
+            (Refusal::QuotaExceeded(excess), _) => ClientError::QuotaExceeded(excess),
+            (Refusal::Settings(cause), _) => ClientError::Settings(cause),
+            (refusal, _) => ClientError::Refused(refusal),
+        }
+    }
+}
+
+impl From<Killed> for ClientError {
+    fn from(_: Killed) -> ClientError {
+        ClientError::Stopped
+    }
+}
+
+/// What a request to the metadata leader is about. Error messages name it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject<'a> {
+    /// The request is about the cluster as a whole.
+    Cluster,
+    /// The request is about a file that should exist.
+    File(&'a FileTarget),
+    /// The request is about an upload.
+    Upload(&'a UploadTarget),
+    /// The request is a commit.
+    Commit(&'a Commit),
+    /// The request creates this name, which should be free.
+    NewName(&'a FilePath),
+    /// The request gives `from`, which should exist, the name `to`, which should be free.
+    Move { from: &'a FileTarget, to: &'a FilePath },
+}
+
+impl Subject<'_> {
+    /// Returns the file that should exist.
+    fn target(self) -> Option<FileTarget> {
+        match self {
+            Subject::File(target) | Subject::Move { from: target, .. } => Some(target.clone()),
+            Subject::Upload(UploadTarget::Inode(inode))
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => Some(FileTarget::Inode(*inode)),
+            Subject::Commit(Commit { target: CommitTarget::Object(object), base: None, .. }) => {
+                Some(FileTarget::Path(object.key.path()))
+            }
+            Subject::Commit(commit) => commit.base.map(FileTarget::Revision),
+            Subject::Cluster | Subject::Upload(_) | Subject::NewName(_) => None,
+        }
+    }
+
+    /// Returns the name that the request writes to. A file that it names by its id is called `#17`, for example.
+    pub(crate) fn name(self) -> FileName {
+        match self {
+            Subject::Upload(UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path))
+            | Subject::Commit(Commit { target: CommitTarget::Path(path, _), .. })
+            | Subject::NewName(path)
+            | Subject::Move { to: path, .. } => path.name.clone(),
+            Subject::Upload(UploadTarget::Inode(inode) | UploadTarget::Nameless(inode))
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => FileName::of_nameless(*inode),
+            Subject::Commit(Commit { target: CommitTarget::Object(object), .. }) => object.key.name.clone(),
+            Subject::Commit(Commit { target: CommitTarget::Part(part), .. }) => part.upload.key.name.clone(),
+            Subject::Commit(_) | Subject::Cluster | Subject::File(_) => FileName::of_nameless(InodeId(0)),
+        }
+    }
+}
+
+/// Why the transfer of a chunk to or from one storage node failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TransferFailure {
+    /// The storage node refused the request or could not be reached, or the connection broke.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The transfer made no progress for too long.
+    #[error("no progress")]
+    Stalled,
+    /// The connection broke while the client's own process stood still. The storage node is not at fault.
+    #[error("this process was suspended")]
+    Suspended,
+    /// The storage node sent bytes or checksums that do not match the chunk.
+    #[error("the bytes do not match their checksum")]
+    WrongBytes,
+    /// The storage node acknowledged fewer copies than a durable write needs.
+    #[error("{acknowledged} of {needed} copies were acknowledged")]
+    TooFewCopies {
+        /// Number of copies that the storage node acknowledged.
+        acknowledged: usize,
+        /// Number of copies that a durable write needs.
+        needed: u8,
+    },
+    /// The storage node has already stored other bytes for the same chunk and epoch. The epoch is the number of the
+    /// upload's choice of storage nodes.
+    #[error("the node has other bytes for this chunk")]
+    Conflict,
+    /// The metadata leader lists the storage node as a holder of the chunk, but has not sent the node's address.
+    #[error("its address is unknown")]
+    NoAddress,
+}
+
+impl TransferFailure {
+    /// Returns the real cause of the failure of a transfer that `stopwatch` has timed.
+    pub(crate) fn explained(self, stopwatch: &Stopwatch) -> TransferFailure {
+        let could_idle_out = stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+        match self {
+            TransferFailure::Call(CallError::Broken | CallError::Unreachable(_)) if could_idle_out => {
+                TransferFailure::Suspended
+            }
+            TransferFailure::Call(CallError::TimedOut) => TransferFailure::Stalled,
+            failure => failure,
+        }
+    }
+}
+
+fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
+    let addresses: Vec<String> = tried.iter().map(HostAddress::to_string).collect();
+    let addresses = addresses.join(", ");
+    match cause {
+        CallError::TimedOut | CallError::Unreachable(UnreachableReason::Silent) => {
+            format!("no response from {addresses}")
+        }
+        cause => format!("cannot connect to {addresses}: {cause}"),
+    }
+}
+
+fn refused(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::AccessDenied { .. }
+        | Refusal::Bucket(_)
+        | Refusal::DisksFull { .. }
+        | Refusal::DisksFullWithSnapshots { .. }
+        | Refusal::NotObserver { .. }
+        | Refusal::UserExists { .. }
+        | Refusal::UnknownUser { .. }
+        | Refusal::UserRemoved { .. } => refusal.to_string(),
+        _ => format!("the cluster refused the request: {refusal}"),
+    }
+}
+
+fn missing(target: &FileTarget) -> String {
+    match target {
+        FileTarget::Path(path) => format!("no such file: {path}"),
+        FileTarget::Inode(_) => format!("no such file: {target}"),
+        FileTarget::Revision(_) => format!("no such file: {target} is not stored; it was purged or has expired"),
+    }
+}
+
+fn listed(attempts: &[(NodeId, TransferFailure)]) -> String {
+    if attempts.is_empty() {
+        return "no storage node has a copy".to_owned();
+    }
+    let attempts: Vec<String> =
+        attempts.iter().map(|(node, failure)| format!("storage node {node}: {failure}")).collect();
+    attempts.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::id::{BlobId, BlobNumber, ChunkIndex};
+    use dfs_core::time::WallTime;
+    use dfs_core::wire::metadata::{Expect, FileAttributes};
+
+    #[test]
+    fn an_unreadable_chunk_is_named_with_the_failure_of_each_replica() {
+        let error = ClientError::ChunkUnreadable {
+            chunk: ChunkId { blob: BlobId { number: BlobNumber(7), random: 1 }, index: ChunkIndex(3) },
+            attempts: vec![
+                (NodeId(1), TransferFailure::WrongBytes),
+                (NodeId(2), TransferFailure::Call(CallError::Refused(Refusal::ChunkMissing))),
+            ],
+        };
+        let text = error.to_string();
+        assert!(text.contains("chunk 7:3"), "{text}");
+        assert!(text.contains("storage node 1: the bytes do not match"), "{text}");
+        assert!(text.contains("storage node 2: "), "{text}");
+        assert_eq!(text.lines().count(), 1);
+        assert_eq!(error.kind(), ErrorKind::Storage);
+    }
+
+    #[test]
+    fn a_cluster_that_does_not_respond_is_named_by_its_addresses() {
+        let tried = ["10.0.0.1:7400", "10.0.0.2:7400"].map(|text| text.parse().unwrap()).to_vec();
+        let error = ClientError::Unreachable { tried, cause: CallError::TimedOut };
+        assert_eq!(error.to_string(), "no response from 10.0.0.1:7400, 10.0.0.2:7400");
+        let error = ClientError::Unavailable { waited: Duration::from_secs(7), cause: CallError::Broken };
+        assert!(error.to_string().starts_with("no response from the metadata leader for 7 s: "), "{error}");
+    }
+
+    #[test]
+    fn a_refusal_becomes_an_error_that_names_the_subject_of_the_request() {
+        let name = FileName::new("a/b").unwrap();
+        let target = FileTarget::from(name.clone());
+        let new = FileAttributes::from(WallTime(0)).into();
+        let commit = Commit::whole(CommitTarget::Path(name.into(), new), Expect::Any, 0);
+        let missing = ClientError::of_refusal(Refusal::NotFound, Subject::File(&target));
+        assert_eq!(missing.to_string(), "no such file: a/b");
+        let taken = ClientError::of_refusal(Refusal::NameExists, Subject::Commit(&commit));
+        assert_eq!(taken.kind(), ErrorKind::AlreadyExists);
+        let replaced = ClientError::of_refusal(Refusal::Replaced, Subject::Commit(&commit));
+        assert_eq!(replaced.kind(), ErrorKind::AlreadyExists);
+        assert_eq!(replaced.to_string(), "another upload replaced a/b meanwhile");
+        let other = ClientError::of_refusal(Refusal::NotFound, Subject::Cluster);
+        assert!(matches!(other, ClientError::Refused(Refusal::NotFound)));
+    }
+}

@@ -1,0 +1,117 @@
+//! Lists files and directories, one page at a time.
+
+use crate::files::context::ClientContext;
+use crate::files::error::{ClientError, Subject};
+use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::name::NameBytes;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{EntryPage, FileInfo, ListEntry, ListFiles, PassedName};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Lists files and directories, sorted by name. Holds only one page of the list in memory.
+///
+/// The list is not a snapshot: files that are created or deleted during the listing may or may not be included.
+#[derive(Debug)]
+pub struct Listing {
+    client: Arc<ClientContext>,
+    prefix: NameBytes,
+    /// The text of the last entry of the last page.
+    after: Option<NameBytes>,
+    page: VecDeque<ListEntry>,
+    more: bool,
+    /// True if a name in a snapshot was too long.
+    has_omitted: bool,
+}
+
+impl Listing {
+    pub(crate) fn new(client: Arc<ClientContext>, prefix: NameBytes) -> Listing {
+        Listing { client, prefix, after: None, page: VecDeque::new(), more: true, has_omitted: false }
+    }
+
+    /// Returns the next file, or `None` after the last one.
+    ///
+    /// # Errors
+    /// The cluster does not respond. The next call requests the same page again.
+    pub async fn next(&mut self) -> Result<Option<FileInfo>, ClientError> {
+        loop {
+            match self.next_entry().await? {
+                Some(ListEntry::File(file)) => return Ok(Some(file)),
+                Some(ListEntry::Directory(_)) => {}
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Returns the next file, or the next directory that was created with [`Tree::make_directory`](crate::Tree::make_directory). Returns `None`
+    /// after the last one. A directory comes before everything in it.
+    ///
+    /// # Errors
+    /// The same as those of [`Listing::next`]. A name in a snapshot that is too long fails the listing after all other names.
+    pub async fn next_entry(&mut self) -> Result<Option<ListEntry>, ClientError> {
+        loop {
+            match self.next_name().await? {
+                Some(ListedName::Entry(entry)) => return Ok(Some(entry)),
+                Some(ListedName::TooLong(_)) => self.has_omitted = true,
+                None if self.has_omitted => return Err(ClientError::Refused(Refusal::NameTooLong)),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Like [`Listing::next_entry`], and also returns the names that are too long.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub async fn next_name(&mut self) -> Result<Option<ListedName>, ClientError> {
+        while self.page.is_empty() && self.more {
+            let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
+            let request = ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
+            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            let passed = page.passed.0.clone().map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
+            let last = page.entries.last().map(ListEntry::text).or(passed);
+            if page.more && last <= self.after {
+                return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+            }
+            self.after = last.or(self.after.take());
+            self.more = page.more;
+            self.page = page.entries.into();
+            if let Some(PassedName::TooLong(name)) = page.passed.0 {
+                return Ok(Some(ListedName::TooLong(name)));
+            }
+        }
+        Ok(self.page.pop_front().map(ListedName::Entry))
+    }
+}
+
+/// One result of [`Listing::next_name`].
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are entries")]
+pub enum ListedName {
+    /// A file or directory.
+    Entry(ListEntry),
+    /// A name in a snapshot that exceeds a limit once the snapshot's name is added. A directory's name ends with a slash.
+    TooLong(NameBytes),
+}
+
+/// Requests one page. Asks again while the leader only skips names that a snapshot lacks, so a page is empty only at the end.
+pub(crate) async fn page<R: Request<Reply = EntryPage>>(
+    client: &ClientContext,
+    mut request: R,
+    after: fn(&mut R) -> &mut Option<NameBytes>,
+) -> Result<EntryPage, ClientError> {
+    loop {
+        let page = client.leader.ask(&request, Subject::Cluster).await?;
+        match page.passed.0 {
+            None => return Ok(page),
+            Some(PassedName::TooLong(_)) => return Err(ClientError::Refused(Refusal::NameTooLong)),
+            Some(PassedName::Absent(name)) if Some(&name) > after(&mut request).as_ref() => {
+                *after(&mut request) = Some(name)
+            }
+            Some(PassedName::Absent(_)) => {
+                return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The operations on [`Objects`]: the files in buckets, with their versions, locks and multipart uploads.
+//!
+//! Deliberately absent: HTTP, and the computation of ETags and checksums. The caller supplies them.
+
+mod copy;
+mod listing;
+mod put;
+
+use crate::files::context::ClientContext;
+use crate::files::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::error::{ClientError, Subject};
+use dfs_core::encoding;
+use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::{
+    AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects, DeletionResult,
+    FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion, OpenObject, OpenedObject, PutDirectory, RequestKey,
+    StoredObject,
+};
+use std::sync::Arc;
+
+/// The operations on objects. See [`Client::objects`](crate::Client::objects).
+///
+/// A key without an object is [`ClientError::NotFound`]. [`ClientError::bucket_refusal`] returns the rule of buckets that a
+/// request has broken.
+#[derive(Clone, Copy, Debug)]
+pub struct Objects<'c>(pub(crate) &'c Arc<ClientContext>);
+
+impl Objects<'_> {
+    /// Looks up a version of an object, which may be a delete marker.
+    ///
+    /// # Errors
+    /// The key or the version does not exist, or this client may not read it.
+    pub async fn open(self, request: &OpenObject) -> Result<OpenedObject, ClientError> {
+        self.0.leader.ask(request, Subject::File(&file_of(&request.key))).await
+    }
+
+    /// Starts to read the bytes that `span` has within an object. The `range` of the request is ignored. Returns `None` for a
+    /// directory or a delete marker.
+    ///
+    /// This client must have opened the object. If that has returned locations, the leader gets no further request.
+    #[must_use]
+    pub fn read(self, object: &OpenedObject, span: FileSpan, request: &DownloadRequest) -> Option<FileReader> {
+        let file = object.file.clone()?;
+        let offset = span.offset.min(file.size);
+        let spans = vec![FileSpan { offset, length: span.length.min(file.size - offset) }];
+        Some(FileReader::new(Arc::clone(self.0), FileRevision::new(file), object.locations.clone(), spans, request))
+    }
+
+    /// Creates the directory of a key that ends with a slash.
+    ///
+    /// # Errors
+    /// A file is in the way, or the condition does not hold.
+    pub async fn put_directory(self, request: &PutDirectory) -> Result<StoredObject, ClientError> {
+        self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
+    }
+
+    /// Deletes any number of objects or versions of one bucket, as one operation. Returns a result for each, in order.
+    ///
+    /// # Errors
+    /// The bucket is gone, or the leader does not respond. Some of the objects may be deleted then.
+    pub async fn delete(
+        self,
+        objects: &[DeleteObject],
+        bypasses_governance: bool,
+    ) -> Result<Vec<DeletionResult>, ClientError> {
+        let (operation, mut results) = (self.0.new_operation(), Vec::with_capacity(objects.len()));
+        while results.len() < objects.len() {
+            let batch = first_batch(&objects[results.len()..]);
+            let key = RequestKey { operation, ..self.0.new_key().await? };
+            let request = key.of(DeleteObjects { objects: batch.to_vec(), bypasses_governance });
+            let deleted = self.0.leader.ask_change(&request, Subject::Cluster).await?;
+            if deleted.len() != batch.len() {
+                return Err(ClientError::InvalidReply("a deletion has too few or too many results"));
+            }
+            results.extend(deleted);
+        }
+        Ok(results)
+    }
+
+    /// Changes the tags or the lock of a version. Returns its id, unless the bucket has never had versioning.
+    ///
+    /// # Errors
+    /// The version does not exist, or its lock forbids the change.
+    pub async fn change(self, request: &ChangeObject) -> Result<Option<ObjectVersion>, ClientError> {
+        self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
+    }
+
+    /// Starts a multipart upload. [`Objects::put`] and [`Objects::copy`] store its parts.
+    pub async fn create_multipart(self, request: &CreateMultipart) -> Result<MultipartId, ClientError> {
+        self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
+    }
+
+    /// Joins parts into an object.
+    ///
+    /// # Errors
+    /// The upload or a part does not exist, a part is too small, or the condition does not hold.
+    pub async fn complete_multipart(self, request: &CompleteMultipart) -> Result<StoredObject, ClientError> {
+        self.0.ask_once(request, Subject::File(&file_of(&request.upload.key))).await
+    }
+
+    /// Aborts a multipart upload.
+    ///
+    /// # Errors
+    /// The upload does not exist.
+    pub async fn abort_multipart(self, upload: &Multipart) -> Result<(), ClientError> {
+        self.0.ask_once(&AbortMultipart { upload: upload.clone() }, Subject::File(&file_of(&upload.key))).await
+    }
+}
+
+fn file_of(key: &ObjectKey) -> FileTarget {
+    FileTarget::Path(key.path())
+}
+
+/// Returns the first objects that fit into one log entry, and at least one.
+fn first_batch(objects: &[DeleteObject]) -> &[DeleteObject] {
+    let mut bytes = 0;
+    let fitting = objects.iter().take(DELETED_FILES_MAX).take_while(|object| {
+        bytes += encoding::size(object);
+        bytes <= DELETED_NAMES_BYTES
+    });
+    &objects[..fitting.count().max(1)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::id::InodeId;
+    use dfs_core::wire::metadata::ObjectCondition;
+
+    #[test]
+    fn a_batch_of_deletions_is_limited_by_number_and_by_size() {
+        let batch = |key: &str| {
+            let key = ObjectKey::new(InodeId(2), key).unwrap();
+            first_batch(&vec![DeleteObject { key, version: None, condition: ObjectCondition::default() }; 1000]).len()
+        };
+        assert_eq!(batch("short"), DELETED_FILES_MAX);
+        assert!((100..128).contains(&batch(&vec!["a".repeat(255); 4].join("/"))));
+    }
+}

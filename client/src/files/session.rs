@@ -1,0 +1,197 @@
+//! Sessions, in which a client locks files and holds those without a name.
+//!
+//! A session ends when its client has not renewed it for a lease. The client may not know that, so every change that depends on
+//! a lock names its session: [`Tree::in_session`](crate::Tree::in_session), [`FileWriter::in_session`](crate::FileWriter::in_session).
+//!
+//! A request that finds its session expired tries to resume it, and is then sent again. So locks survive a network outage unless
+//! somebody else has used the files, or a change has failed meanwhile: [`Session::record_failure`].
+
+use crate::files::context::ClientContext;
+use crate::files::error::{ClientError, ErrorKind, Subject};
+use dfs_core::id::{InodeId, Revision, SessionId};
+use dfs_core::limit::{CHECKED_INODES_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, Lock,
+    OpenSession, RenewSession, ResumeSession, SessionInfo, SetClaim,
+};
+use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// The operations on all sessions of a cluster. See [`Client::sessions`](crate::Client::sessions).
+#[derive(Clone, Copy, Debug)]
+pub struct Sessions<'c>(pub(crate) &'c Arc<ClientContext>);
+
+/// A session of this client. Its owner must [renew](Session::renew) it several times in each lease.
+///
+/// Its methods fail with [`Refusal::SessionEnded`] once it has ended.
+#[derive(Debug)]
+pub struct Session {
+    client: Arc<ClientContext>,
+    id: SessionId,
+    /// The number of the last request in each slot.
+    slots: [Mutex<u64>; SESSION_SLOTS],
+}
+
+/// The sessions that a client believes to be open, each with its number of failed changes since the last renewal.
+#[derive(Debug, Default)]
+pub(crate) struct OwnSessions(dfs_transport::lock::Mutex<BTreeMap<SessionId, u64>>);
+
+impl OwnSessions {
+    fn failures(&self, session: SessionId) -> Option<u64> {
+        self.0.lock().get(&session).copied()
+    }
+
+    pub(crate) fn record_failure(&self, session: SessionId) {
+        self.0.lock().entry(session).and_modify(|failures| *failures += 1);
+    }
+}
+
+impl ClientContext {
+    /// Sends a request that depends on a session, if one is given. Resumes the session if it has expired.
+    pub(crate) async fn in_session<T, F>(
+        &self,
+        session: Option<SessionId>,
+        ask: impl Fn() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        loop {
+            match (ask().await, session) {
+                (Err(ClientError::Refused(Refusal::SessionEnded)), Some(session)) => self.resume(session).await?,
+                (reply, _) => return reply,
+            }
+        }
+    }
+
+    /// Resumes a session. After a refusal, it is never tried again, because a program has been told that its locks are lost.
+    fn resume(&self, session: SessionId) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            if self.sessions.failures(session) == Some(0) {
+                match self.leader.ask(&ResumeSession { session }, Subject::Cluster).await {
+                    Ok(()) if self.sessions.failures(session) == Some(0) => return Ok(()),
+                    // A change has failed meanwhile, so end the session again. If that request fails too, the session expires.
+                    Ok(()) => drop(self.leader.ask(&EndSession { session }, Subject::Cluster).await),
+                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    Err(_) => {}
+                }
+            }
+            self.sessions.0.lock().remove(&session);
+            Err(ClientError::Refused(Refusal::SessionEnded))
+        })
+    }
+}
+
+impl Sessions<'_> {
+    /// Opens a session. `label` tells operators whose it is, and is shortened if necessary.
+    pub async fn open(self, label: &str) -> Result<Session, ClientError> {
+        let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
+        let id = self.0.ask_once(&OpenSession { label }, Subject::Cluster).await?;
+        self.0.sessions.0.lock().insert(id, 0);
+        Ok(Session { client: Arc::clone(self.0), id, slots: Default::default() })
+    }
+
+    /// Ends a session and releases its locks. Does nothing if it has ended before.
+    ///
+    /// # Errors
+    /// The session belongs to another user, and this client is not an administrator.
+    pub async fn end(self, session: SessionId) -> Result<(), ClientError> {
+        self.0.leader.ask(&EndSession { session }, Subject::Cluster).await
+    }
+
+    /// Returns a lock of another session that prevents the requested one.
+    pub async fn find_conflict(self, request: &FindConflict) -> Result<Option<Lock>, ClientError> {
+        self.0.leader.ask(request, Subject::Cluster).await
+    }
+
+    /// Returns those of the files that have no name any more. They are freed after a while, unless a session claims them.
+    pub async fn find_unlinked(self, inodes: &[InodeId]) -> Result<Vec<InodeId>, ClientError> {
+        let mut unlinked = Vec::new();
+        for inodes in inodes.chunks(CHECKED_INODES_MAX) {
+            unlinked.extend(self.0.leader.ask(&FindUnlinked { inodes: inodes.to_vec() }, Subject::Cluster).await?);
+        }
+        Ok(unlinked)
+    }
+
+    /// Returns the files that still have these revisions, and can be read.
+    ///
+    /// # Errors
+    /// [`Refusal::UnknownMethod`] from a leader of release 0.1.0.
+    pub async fn find_unchanged(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
+        let mut unchanged = Vec::new();
+        for revisions in revisions.chunks(CHECKED_INODES_MAX) {
+            unchanged
+                .extend(self.0.leader.ask(&FindUnchanged { revisions: revisions.to_vec() }, Subject::Cluster).await?);
+        }
+        Ok(unchanged)
+    }
+
+    /// Returns all sessions, by id.
+    pub async fn list(self) -> Result<Vec<SessionInfo>, ClientError> {
+        let mut all: Vec<SessionInfo> = Vec::new();
+        loop {
+            let request = ListSessions { after: all.last().map(|last| last.id) };
+            match self.0.leader.ask(&request, Subject::Cluster).await? {
+                page if page.is_empty() => return Ok(all),
+                page => all.extend(page),
+            }
+        }
+    }
+
+    /// Returns the files that a session locks or holds, by id.
+    pub async fn claims(self, session: SessionId) -> Result<Vec<ClaimInfo>, ClientError> {
+        let mut all: Vec<ClaimInfo> = Vec::new();
+        loop {
+            let request = ListClaims { session, after: all.last().map(|last| last.inode) };
+            match self.0.leader.ask(&request, Subject::Cluster).await? {
+                page if page.is_empty() => return Ok(all),
+                page => all.extend(page),
+            }
+        }
+    }
+}
+
+impl Session {
+    /// Returns the id of the session.
+    #[must_use]
+    pub fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// Starts the lease again, and returns its length.
+    pub async fn renew(&self) -> Result<Duration, ClientError> {
+        let (client, request) = (&self.client, RenewSession { session: self.id });
+        let failures = client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
+        let lease = client.in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster)).await?;
+        // Forget the failures from before this renewal, which the session has survived, unless another one was recorded meanwhile.
+        client.sessions.0.lock().entry(self.id).and_modify(|now| *now = if *now == failures { 0 } else { *now });
+        Ok(lease)
+    }
+
+    /// Records that a change under the locks of this session has failed, or was dropped. If the session turns out to have expired,
+    /// it is not resumed, because its programs could not tell which of their changes had taken effect.
+    pub fn record_failure(&self) {
+        self.client.sessions.record_failure(self.id);
+    }
+
+    /// Sets all locks of this session on a file, with one round trip. With an empty list the session only holds the file, and with
+    /// `None` it releases the file.
+    ///
+    /// If the call fails or is cancelled, it may still take effect until the next one for this file has returned.
+    pub async fn claim(&self, inode: InodeId, locks: Option<Vec<Lock>>) -> Result<ClaimOutcome, ClientError> {
+        let mut number = self.slots[SetClaim::slot(inode)].lock().await;
+        *number += 1;
+        let request = SetClaim { session: self.id, inode, number: *number, locks };
+        self.client.in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster)).await
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.client.sessions.0.lock().remove(&self.id);
+    }
+}

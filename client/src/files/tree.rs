@@ -1,0 +1,362 @@
+//! The [`Tree`] of names: files and directories, without their content.
+
+use crate::files::context::ClientContext;
+use crate::files::download::{list_all, list_page};
+use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::listing::{self, Listing};
+use crate::files::writer::{FileCopy, FileWriter, Replace};
+use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
+use dfs_core::limit::LOCATE_PAGE_MAX;
+use dfs_core::name::NameBytes;
+use dfs_core::range::FileSpan;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{
+    AttributeChange, ChangeOwner, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExchangeNames,
+    ExtendedChange, Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, FoundEntry,
+    GroupPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink,
+    MoveName, MovedName, Once, OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey,
+    ReserveInodes, SetAttributes, SetReplication, ShowReplication, StatFile, UploadList,
+};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The operations on the names of a cluster. They need only the metadata leader. See [`Client::tree`](crate::Client::tree).
+#[derive(Clone, Debug)]
+pub struct Tree {
+    pub(crate) client: Arc<ClientContext>,
+    /// The operation of all changes. If absent, each call is an operation of its own.
+    operation: Option<OperationId>,
+    pub(crate) session: Option<SessionId>,
+}
+
+impl Tree {
+    pub(crate) fn new(client: Arc<ClientContext>) -> Tree {
+        Tree { client, operation: None, session: None }
+    }
+
+    /// Returns a tree whose changes all belong to one operation. [`Tree::restore_all`] undoes their removals together.
+    #[must_use]
+    pub fn in_operation(&self, operation: OperationId) -> Tree {
+        Tree { operation: Some(operation), ..self.clone() }
+    }
+
+    /// Returns a tree whose changes depend on the locks of a session, if one is given. They fail once it has ended.
+    #[must_use]
+    pub fn in_session(self, session: Option<SessionId>) -> Tree {
+        Tree { session, ..self }
+    }
+
+    /// Returns the operation for the next call.
+    pub(crate) fn operation(&self) -> OperationId {
+        self.operation.unwrap_or_else(|| self.client.new_operation())
+    }
+
+    /// Sends a request that takes effect once, however often it has to be repeated.
+    pub(crate) async fn ask_once<R>(
+        &self,
+        request: R,
+        subject: Subject<'_>,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        let (client, session) = (&self.client, self.session);
+        let reply = async {
+            let key = client.new_key().await?;
+            let request = RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }.of(request);
+            let request = &request;
+            client.in_session(session, move || client.leader.ask(request, subject)).await
+        };
+        let reply = reply.await;
+        if let (Some(session), Err(ErrorKind::Unavailable)) = (session, reply.as_ref().map_err(ClientError::kind)) {
+            client.sessions.record_failure(session);
+        }
+        reply
+    }
+
+    /// Returns the metadata of a file, such as its size and modification time.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub async fn stat(&self, target: impl Into<FileTarget>) -> Result<FileInfo, ClientError> {
+        let request = StatFile { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
+    }
+
+    /// Lists the files whose names begin with `prefix`, sorted by name.
+    #[must_use]
+    pub fn list(&self, prefix: impl Into<NameBytes>) -> Listing {
+        Listing::new(self.client.clone(), prefix.into())
+    }
+
+    /// Returns one page of a list of files. [`Tree::list`] requests all pages in turn.
+    pub async fn list_page(&self, request: &ListFiles) -> Result<EntryPage, ClientError> {
+        listing::page(&self.client, request.clone(), |request| &mut request.after).await
+    }
+
+    /// Returns one page of the files and subdirectories of a directory.
+    pub async fn list_level_page(&self, request: &ListLevel) -> Result<EntryPage, ClientError> {
+        listing::page(&self.client, request.clone(), |request| &mut request.after).await
+    }
+
+    /// Returns one page of the list of uploads in progress.
+    pub async fn list_uploads_page(&self, request: &ListUploads) -> Result<UploadList, ClientError> {
+        self.client.leader.ask(request, Subject::Cluster).await
+    }
+
+    /// Returns one page of the trash: the files, versions and directories that can be restored.
+    pub async fn list_deleted_page(&self, request: &ListDeleted) -> Result<DeletedPage, ClientError> {
+        self.client.leader.ask(request, Subject::Cluster).await
+    }
+
+    /// Removes a name of a file. It can be restored for a while.
+    ///
+    /// # Errors
+    /// The file does not exist, or is not the `expected` one.
+    pub async fn delete(&self, path: impl Into<FilePath>, expected: Option<InodeId>) -> Result<FileInfo, ClientError> {
+        let path = path.into();
+        self.ask_once(DeleteFile { path: path.clone(), expected }, Subject::File(&FileTarget::Path(path))).await
+    }
+
+    /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) names of files. Returns for each whether it was
+    /// removed. Names that are gone, or belong to another file than the expected one, are left out.
+    pub async fn delete_listed(&self, files: Vec<DeleteFile>) -> Result<Vec<bool>, ClientError> {
+        let count = files.len();
+        let deleted = self.ask_once(DeleteFiles { files }, Subject::Cluster).await?;
+        if deleted.len() == count {
+            Ok(deleted)
+        } else {
+            Err(ClientError::InvalidReply("a deletion has too few or too many results"))
+        }
+    }
+
+    /// Creates a directory. It stays when it is empty. If the directory exists, it gets these attributes, unless they have no
+    /// permissions.
+    ///
+    /// # Errors
+    /// A file has this name, or the name of a directory in its path.
+    pub async fn make_directory(
+        &self,
+        path: impl Into<FilePath>,
+        attributes: impl Into<FileAttributes>,
+    ) -> Result<DirectoryInfo, ClientError> {
+        let path = path.into();
+        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: false };
+        self.ask_once(request, Subject::NewName(&path)).await
+    }
+
+    /// Like [`Tree::make_directory`], but fails if the directory exists.
+    pub async fn make_new_directory(
+        &self,
+        path: impl Into<FilePath>,
+        attributes: impl Into<FileAttributes>,
+    ) -> Result<DirectoryInfo, ClientError> {
+        let path = path.into();
+        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: true };
+        self.ask_once(request, Subject::NewName(&path)).await
+    }
+
+    /// Removes a directory. If it is not empty, it is removed together with its last entry if `when_empty` is true, and
+    /// the request fails otherwise.
+    ///
+    /// # Errors
+    /// The directory does not exist, is not the `expected` one, or is not empty.
+    pub async fn remove_directory(
+        &self,
+        path: impl Into<FilePath>,
+        when_empty: bool,
+        expected: Option<InodeId>,
+    ) -> Result<(), ClientError> {
+        let path = path.into();
+        let request = RemoveDirectory { path: path.clone(), when_empty, expected };
+        self.ask_once(request, Subject::File(&FileTarget::Path(path))).await
+    }
+
+    /// Renames a file, or a directory with everything in it. Existing files are never replaced.
+    ///
+    /// # Errors
+    /// `from` does not exist, `to` already exists, or `to` is not allowed as a name.
+    pub async fn move_name(
+        &self,
+        from: impl Into<FilePath>,
+        to: impl Into<FilePath>,
+    ) -> Result<MovedName, ClientError> {
+        self.rename(MoveName { from: from.into(), to: to.into(), replaces: false, expected: None }).await
+    }
+
+    /// Like [`Tree::move_name`], with all options.
+    pub async fn rename(&self, request: MoveName) -> Result<MovedName, ClientError> {
+        let (from, to) = (FileTarget::Path(request.from.clone()), request.to.clone());
+        self.ask_once(request, Subject::Move { from: &from, to: &to }).await
+    }
+
+    /// Swaps two names of files or directories in one step. Returns what has each name afterwards.
+    ///
+    /// # Errors
+    /// A name does not exist, is not that of the expected inode, or is below the other one.
+    pub async fn exchange(&self, request: ExchangeNames) -> Result<[ListEntry; 2], ClientError> {
+        self.ask_once(request, Subject::Cluster).await
+    }
+
+    /// Gives a file another name (a hard link), or takes a file or directory out of the trash. With `replaces`, a file takes the
+    /// name from another file.
+    ///
+    /// # Errors
+    /// The inode does not exist or is a directory that has a name, or `path` exists and must not be replaced.
+    pub async fn link(
+        &self,
+        inode: InodeId,
+        path: impl Into<FilePath>,
+        replaces: bool,
+    ) -> Result<ListEntry, ClientError> {
+        let to = path.into();
+        let request = MakeLink { inode, path: to.clone(), replaces };
+        self.ask_once(request, Subject::Move { from: &FileTarget::Inode(inode), to: &to }).await
+    }
+
+    /// Copies a file to a new inode. No data is transferred: both files use the same chunks. The exception is a file that was
+    /// edited, if the copy has other grants or another quota.
+    ///
+    /// # Errors
+    /// `from` does not exist, `to` exists and must not be replaced, or `replace` is [`Replace::Append`].
+    pub async fn copy(
+        &self,
+        from: impl Into<FileTarget>,
+        to: impl Into<FilePath>,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        let to = to.into();
+        self.copy_revision(&self.stat(from).await?, to, replace).await
+    }
+
+    /// Like [`Tree::copy`], for a file that was looked up or listed before.
+    pub async fn copy_revision(
+        &self,
+        source: &FileInfo,
+        to: impl Into<FilePath>,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        let writer = FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
+        let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
+        match writer.write(&mut copy).await {
+            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => copy.transfer_bytes().await?,
+            copied => return Ok(copied?.file),
+        }
+        Ok(Box::pin(writer.write(&mut copy)).await?.file)
+    }
+
+    /// Returns all extents of a revision of a file, in file order.
+    ///
+    /// # Errors
+    /// This revision is not stored any more.
+    pub async fn extents(&self, revision: Revision) -> Result<Vec<Extent>, ClientError> {
+        list_all(&self.client, revision).await
+    }
+
+    /// Returns the first extents that a revision of a file has in a span, which must not be empty.
+    ///
+    /// # Errors
+    /// This revision is not stored any more.
+    pub async fn extents_page(&self, revision: Revision, span: FileSpan) -> Result<ExtentList, ClientError> {
+        list_page(&self.client, revision, span).await
+    }
+
+    /// Returns which storage nodes hold the chunks of one blob of a file, one page at a time. The page begins with the group
+    /// `first`. A group is up to 16 consecutive chunks.
+    ///
+    /// # Errors
+    /// The file does not exist, or does not use this blob.
+    pub async fn locate_page(
+        &self,
+        inode: InodeId,
+        blob: BlobNumber,
+        first: GroupIndex,
+    ) -> Result<GroupPage, ClientError> {
+        let limit = u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX);
+        let request = LocateGroups { inode, blob, first, limit };
+        self.client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await
+    }
+
+    /// Returns the file or directory with this name or id, if there is one.
+    pub async fn find(&self, target: impl Into<FileTarget>) -> Result<Option<ListEntry>, ClientError> {
+        Ok(self.find_with_rights(target).await?.entry)
+    }
+
+    /// Like [`Tree::find`], and also returns the rights that this client has there.
+    pub async fn find_with_rights(&self, target: impl Into<FileTarget>) -> Result<FoundEntry, ClientError> {
+        let request = FindEntry { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
+    }
+
+    /// Like [`Tree::find`], and also returns the locations for [`Client::read_located`](crate::Client::read_located).
+    pub async fn open(&self, target: impl Into<FileTarget>) -> Result<OpenedEntry, ClientError> {
+        let request = OpenEntry { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
+    }
+
+    /// Changes the attributes of a file or directory, and returns it. The directory then stays when it is empty.
+    ///
+    /// # Errors
+    /// The target does not exist, or its extended attributes would be too large.
+    pub async fn set_attributes(
+        &self,
+        target: impl Into<FileTarget>,
+        change: AttributeChange,
+        extended: Option<ExtendedChange>,
+    ) -> Result<ListEntry, ClientError> {
+        let target = target.into();
+        self.ask_once(SetAttributes { target: target.clone(), change, extended }, Subject::File(&target)).await
+    }
+
+    /// Changes the user or the group, and keeps the other one. Before format level 2 this takes two steps, and can undo what
+    /// another client does between them.
+    ///
+    /// # Errors
+    /// The target does not exist.
+    pub async fn change_owner(&self, request: ChangeOwner) -> Result<ListEntry, ClientError> {
+        match self.ask_once(request.clone(), Subject::File(&request.target)).await {
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {}
+            changed => return changed,
+        }
+        let stored = self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
+        self.set_attributes(request.target.clone(), request.completed(stored), None).await
+    }
+
+    /// Reserves ids for files that this client creates later. See [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
+    pub async fn reserve_inodes(&self) -> Result<Range<InodeId>, ClientError> {
+        self.ask_once(ReserveInodes, Subject::Cluster).await
+    }
+
+    /// Ends the grace period of everything in the trash whose name begins with `prefix`, or is `prefix` if `whole_name` is true.
+    /// It cannot be restored afterwards, and its space is freed soon.
+    pub async fn purge(&self, prefix: impl Into<NameBytes>, whole_name: bool) -> Result<Purged, ClientError> {
+        let request = Purge { prefix: prefix.into(), whole_name };
+        let mut all = Purged { more: true, ..Purged::default() };
+        while all.more {
+            let Purged { files, bytes, more } = self.ask_once(request.clone(), Subject::Cluster).await?;
+            all = Purged { files: all.files + files, bytes: all.bytes.saturating_add(bytes), more };
+        }
+        Ok(all)
+    }
+
+    /// Returns the number of copies of a file, or of new files below a directory.
+    pub async fn replication(&self, target: impl Into<FileTarget>) -> Result<Replication, ClientError> {
+        let request = ShowReplication { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
+    }
+
+    /// Changes the number of copies of a file, or of new files below a directory. With `None` it is inherited. Does not wait until
+    /// copies are made or deleted.
+    ///
+    /// # Errors
+    /// The target does not exist, or the cluster has fewer storage nodes than copies.
+    pub async fn set_replication(
+        &self,
+        target: impl Into<FileTarget>,
+        copies: Option<u8>,
+    ) -> Result<Replication, ClientError> {
+        let target = target.into();
+        self.ask_once(SetReplication { target: target.clone(), copies }, Subject::File(&target)).await
+    }
+}

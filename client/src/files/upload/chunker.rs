@@ -1,0 +1,200 @@
+//! Splits a source into chunks with checksums, within bounded memory.
+
+use crate::files::error::ClientError;
+use crate::files::memory::{MemoryBudget, MemoryPermit};
+use crate::files::source::Source;
+use bytes::Bytes;
+use dfs_core::checksum::{ChunkHasher, ChunkSums};
+use dfs_core::id::ChunkIndex;
+use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::unit::ChunkSize;
+use dfs_transport::world::Scope;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
+const HASH_INLINE_BYTES: usize = BLOCK_BYTES as usize;
+
+/// One chunk of the source of an upload. Clones share the bytes. Dropping the last one frees their memory reservation.
+#[derive(Clone, Debug)]
+pub(super) struct Chunk {
+    /// Index of the chunk in the file.
+    pub(super) index: ChunkIndex,
+    /// The bytes of the chunk, in order, in the pieces that the source delivered.
+    pub(super) pieces: Vec<Bytes>,
+    /// Checksums of the chunk's 64 KiB blocks.
+    pub(super) sums: ChunkSums,
+    _memory: Arc<MemoryPermit>,
+}
+
+/// Splits the source of one upload into chunks.
+#[derive(Debug)]
+pub(super) struct Chunker<S> {
+    source: S,
+    /// What [`Chunker::find_size`] has read. An empty piece is the end of the source.
+    ahead: VecDeque<Bytes>,
+    scope: Scope,
+    /// It can change until the first chunk is read.
+    pub(super) chunk_size: ChunkSize,
+    pub(super) budget: MemoryBudget,
+    next: u64,
+    given: u64,
+    said: Option<u64>,
+}
+
+impl<S: Source> Chunker<S> {
+    /// Creates a chunker that reads `source` as far ahead as the memory in `budget` allows.
+    pub(super) fn new(source: S, scope: Scope, chunk_size: ChunkSize, budget: MemoryBudget) -> Chunker<S> {
+        Chunker { said: source.size(), source, ahead: VecDeque::new(), scope, chunk_size, budget, next: 0, given: 0 }
+    }
+
+    /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
+    pub(super) fn given(&self) -> u64 {
+        self.given
+    }
+
+    /// Returns the size of the source, unless it has more than `most` bytes.
+    ///
+    /// The bytes that it reads stay in memory, outside of the budget. Call this before the first chunk is read.
+    pub(super) async fn find_size(&mut self, most: u64) -> Result<Option<u64>, ClientError> {
+        let mut size: u64 = self.ahead.iter().map(|piece| piece.len() as u64).sum();
+        while size <= most && !self.ahead.back().is_some_and(Bytes::is_empty) {
+            let wanted = (most + 1 - size).min(self.chunk_size.bytes().into());
+            let piece = self.source.read(wanted as usize).await.map_err(ClientError::of_source)?;
+            size += piece.len() as u64;
+            self.ahead.push_back(piece);
+        }
+        Ok((size <= most).then_some(size))
+    }
+
+    /// Returns the index of the next chunk. Fails if the file has too many chunks.
+    fn next_index(&self) -> Result<ChunkIndex, ClientError> {
+        u32::try_from(self.next).map(ChunkIndex).map_err(|_| ClientError::TooManyChunks)
+    }
+
+    /// Waits until there is memory for the next chunk, and returns the chunk. Returns `None` at the end of the source.
+    pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
+        let wanted = match self.said {
+            Some(said) => self.chunk_size.chunk_length(said, self.next) as usize,
+            None => self.chunk_size.bytes() as usize,
+        };
+        let memory = self.budget.take(wanted).await?;
+        let pieces = self.read(wanted).await?;
+        let length: usize = pieces.iter().map(Bytes::len).sum();
+        self.given += length as u64;
+        // A source of known size must deliver exactly that many bytes.
+        if let Some(said) = self.said {
+            let whole = length == wanted && (wanted > 0 || self.read(1).await?.is_empty());
+            if !whole {
+                return Err(ClientError::SourceSize { said, given: self.given });
+            }
+        }
+        if length == 0 {
+            return Ok(None);
+        }
+        let index = self.next_index()?;
+        self.next += 1;
+        let (pieces, sums) =
+            if length <= HASH_INLINE_BYTES { hash(pieces) } else { self.scope.blocking(move || hash(pieces)).await? };
+        Ok(Some(Chunk { index, pieces, sums, _memory: Arc::new(memory) }))
+    }
+
+    /// Reads `wanted` bytes from the source, or fewer at the end of the source.
+    async fn read(&mut self, wanted: usize) -> Result<Vec<Bytes>, ClientError> {
+        let mut pieces = Vec::new();
+        let mut missing = wanted;
+        while missing > 0 {
+            let piece = match self.ahead.front_mut() {
+                None => self.source.read(missing).await.map_err(ClientError::of_source)?,
+                Some(piece) if piece.is_empty() || piece.len() > missing => piece.split_to(missing.min(piece.len())),
+                Some(_) => self.ahead.pop_front().unwrap_or_default(),
+            };
+            if piece.is_empty() {
+                break;
+            }
+            missing = missing.saturating_sub(piece.len());
+            pieces.push(piece);
+        }
+        Ok(pieces)
+    }
+}
+
+fn hash(pieces: Vec<Bytes>) -> (Vec<Bytes>, ChunkSums) {
+    let mut hasher = ChunkHasher::new();
+    for piece in &pieces {
+        hasher.update(piece);
+    }
+    (pieces, hasher.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::source::PipeSource;
+    use dfs_transport::world::World;
+    use std::io::Cursor;
+    use std::time::Duration;
+
+    const CHUNK: usize = 64 * 1024;
+
+    fn chunk_size() -> ChunkSize {
+        ChunkSize::try_from(CHUNK as u64).unwrap()
+    }
+
+    #[tokio::test]
+    async fn chunks_tile_a_pipe_without_an_empty_tail() {
+        let world = World::production("test");
+        for length in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK] {
+            let content: Vec<u8> = (0..length).map(|i| (i % 249) as u8).collect();
+            let source = PipeSource::new(&world.scope, Cursor::new(content.clone()));
+            let mut chunker =
+                Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
+            assert_eq!(chunker.find_size(CHUNK as u64).await.unwrap(), (length <= CHUNK).then_some(length as u64));
+            let mut all = Vec::new();
+            while let Some(chunk) = chunker.next().await.unwrap() {
+                let bytes = chunk.pieces.concat();
+                assert!((1..=CHUNK).contains(&bytes.len()));
+                assert_eq!(chunk.sums, ChunkSums::of(&bytes));
+                all.extend(bytes);
+            }
+            assert_eq!(all, content);
+            assert_eq!(chunker.given(), length as u64);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_more_is_read_than_may_be_in_flight() {
+        let world = World::production("test");
+        let source = Bytes::from(vec![1; 10 * CHUNK]);
+        let mut chunker = Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 2));
+        let first = chunker.next().await.unwrap();
+        let _second = chunker.next().await.unwrap();
+        assert!(tokio::time::timeout(Duration::from_secs(60), chunker.next()).await.is_err());
+        drop(first);
+        assert!(chunker.next().await.unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_source_that_gives_another_size_than_it_said_is_an_error() {
+        struct Liar(u64, Bytes);
+        impl Source for Liar {
+            fn size(&self) -> Option<u64> {
+                Some(self.0)
+            }
+            async fn read(&mut self, max: usize) -> std::io::Result<Bytes> {
+                self.1.read(max).await
+            }
+        }
+        let world = World::production("test");
+        for said in [0, 99, 101] {
+            let source = Liar(said, Bytes::from(vec![1; 100]));
+            let mut chunker =
+                Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
+            let mut outcome = chunker.next().await;
+            while matches!(outcome, Ok(Some(_))) {
+                outcome = chunker.next().await;
+            }
+            assert!(matches!(outcome, Err(ClientError::SourceSize { .. })), "{said}");
+        }
+    }
+}

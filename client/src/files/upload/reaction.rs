@@ -1,0 +1,77 @@
+//! Decides how an upload reacts to a failed write: a pure function.
+
+use crate::files::error::TransferFailure;
+use dfs_core::id::NodeId;
+use dfs_core::refusal::Refusal;
+use dfs_transport::exchange::CallError;
+
+/// How an upload reacts when the write of a chunk has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Reaction {
+    /// Send the chunk to the same storage node again after a short wait.
+    Retry,
+    /// Ask the metadata leader for other storage nodes.
+    Replace {
+        /// The storage nodes that failed. The new choice excludes them.
+        blamed: Vec<NodeId>,
+    },
+}
+
+impl Reaction {
+    /// Chooses the reaction to a failed write. `primary` is the storage node to which the client sent the chunk.
+    pub(super) fn to(failure: &TransferFailure, primary: NodeId) -> Reaction {
+        match failure {
+            TransferFailure::Call(CallError::Refused(refusal)) => match refusal {
+                // The write in progress may be an earlier one of this upload, whose connection broke unnoticed.
+                Refusal::Overloaded | Refusal::WriteInProgress => Reaction::Retry,
+                Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. } => {
+                    Reaction::Replace { blamed: failed.clone() }
+                }
+                // The node works; only the epoch or the token cannot be used any more.
+                Refusal::ConflictingContent
+                | Refusal::StaleEpoch { .. }
+                | Refusal::TokenExpired
+                | Refusal::TokenInvalid => Reaction::Replace { blamed: Vec::new() },
+                _ => Reaction::Replace { blamed: vec![primary] },
+            },
+            TransferFailure::Suspended | TransferFailure::Call(CallError::Rerouted) => Reaction::Retry,
+            TransferFailure::Conflict => Reaction::Replace { blamed: Vec::new() },
+            TransferFailure::Call(_)
+            | TransferFailure::Stalled
+            | TransferFailure::WrongBytes
+            | TransferFailure::TooFewCopies { .. }
+            | TransferFailure::NoAddress => Reaction::Replace { blamed: vec![primary] },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn to_refusal(refusal: Refusal) -> Reaction {
+        Reaction::to(&TransferFailure::Call(CallError::Refused(refusal)), NodeId(1))
+    }
+
+    #[test]
+    fn a_busy_primary_is_retried_and_a_broken_one_is_replaced() {
+        assert_eq!(to_refusal(Refusal::Overloaded), Reaction::Retry);
+        assert_eq!(to_refusal(Refusal::WriteInProgress), Reaction::Retry);
+        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::Rerouted), NodeId(1)), Reaction::Retry);
+        let elsewhere = Reaction::Replace { blamed: vec![NodeId(1)] };
+        for refusal in [Refusal::StoreFull, Refusal::StoreFailed, Refusal::Stopping, Refusal::Internal] {
+            assert_eq!(to_refusal(refusal), elsewhere);
+        }
+        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::TimedOut), NodeId(1)), elsewhere);
+        assert_eq!(Reaction::to(&TransferFailure::Stalled, NodeId(1)), elsewhere);
+    }
+
+    #[test]
+    fn a_primary_is_not_blamed_for_its_replicas() {
+        let refusal = Refusal::TooFewCopies { needed: 2, durable: 1, failed: vec![NodeId(2), NodeId(3)] };
+        assert_eq!(to_refusal(refusal), Reaction::Replace { blamed: vec![NodeId(2), NodeId(3)] });
+        for refusal in [Refusal::ConflictingContent, Refusal::TokenExpired, Refusal::TokenInvalid] {
+            assert_eq!(to_refusal(refusal), Reaction::Replace { blamed: vec![] });
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Finds out what an interrupted upload has already stored.
+//!
+//! A group is up to 16 consecutive chunks that are stored on the same nodes. The epoch of a group is the number of this
+//! choice of nodes.
+//!
+//! The state is collected once, before the first chunk is sent: page by page from the metadata leader and, for
+//! incomplete groups, from their storage nodes. Chunks that the nodes hold are reported to the leader at once, so that
+//! these chunks count even if the new upload is interrupted too. Only incomplete groups are kept in memory.
+
+use crate::files::context::ClientContext;
+use crate::files::error::{ClientError, Subject};
+use dfs_core::checksum::Digest;
+use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::limit::{LOCATE_PAGE_MAX, REPORT_GROUPS_MAX};
+use dfs_core::mask::ChunkMask;
+use dfs_core::resume;
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::chunk::{HeldChunkList, HeldChunks};
+use dfs_core::wire::metadata::{
+    AllocateGroup, GroupPlacement, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage, UploadTarget,
+};
+use dfs_transport::peers::{ConnectionClass, Destination};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long to wait for a storage node to list the chunks that it holds of one group.
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The chunks that an interrupted upload has already stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ResumeState {
+    groups: u32,
+    incomplete: BTreeMap<GroupIndex, IncompleteGroup>,
+    chunks: u64,
+    bytes: u64,
+    /// Checksum of the first chunk of the file, if that chunk is stored.
+    first: Option<Digest>,
+}
+
+/// A group of consecutive chunks of which some are not stored yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct IncompleteGroup {
+    epoch: Epoch,
+    stored: ChunkMask,
+}
+
+/// Identifies the interrupted upload that a new upload resumes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InterruptedUpload<'a> {
+    pub(super) target: &'a UploadTarget,
+    pub(super) nonce: UploadNonce,
+    pub(super) blob: BlobNumber,
+    pub(super) size: u64,
+    pub(super) chunk_size: ChunkSize,
+}
+
+impl ResumeState {
+    /// Asks the cluster which chunks the interrupted upload has stored.
+    pub(super) async fn collect(
+        client: &ClientContext,
+        interrupted: &InterruptedUpload<'_>,
+        resumed: &ResumedUpload,
+    ) -> Result<ResumeState, ClientError> {
+        let mut resume_state = ResumeState { groups: resumed.groups, ..ResumeState::default() };
+        let mut reports: Vec<(GroupPlacement, GroupReport)> = Vec::new();
+        let mut next = 0;
+        while next < resumed.groups {
+            let page = locate(client, interrupted, GroupIndex(next), resumed.groups - next).await?;
+            next += u32::try_from(page.len()).unwrap_or(u32::MAX);
+            let held = ask_nodes(client, interrupted, &page).await;
+            for group in page {
+                let none = Vec::new();
+                let on_nodes = held.get(&group.placement.group).unwrap_or(&none);
+                let found = resume::group_progress(&group, on_nodes, interrupted.chunk_size, interrupted.size);
+                resume_state.add(interrupted, &group, found.there);
+                let recorded = group.chunks.iter().map(|chunk| (chunk.index, chunk.checksum));
+                let reported = found.reports.iter().map(|chunk| (chunk.index, chunk.checksum));
+                let mut known = recorded.chain(reported).filter(|(index, _)| *index == ChunkIndex(0));
+                resume_state.first = resume_state.first.or(known.next().map(|(_, checksum)| checksum));
+                if !found.reports.is_empty() {
+                    let (index, epoch) = (group.placement.group, group.placement.epoch);
+                    reports.push((group.placement, GroupReport { group: index, epoch, chunks: found.reports }));
+                }
+            }
+            while reports.len() >= REPORT_GROUPS_MAX {
+                report(client, interrupted, reports.drain(..REPORT_GROUPS_MAX).collect()).await?;
+            }
+        }
+        report(client, interrupted, reports).await?;
+        Ok(resume_state)
+    }
+
+    /// Returns the number of stored chunks and their total size in bytes.
+    pub(super) fn chunks_and_bytes(&self) -> (u64, u64) {
+        (self.chunks, self.bytes)
+    }
+
+    /// False if the first chunk of the file is stored with a checksum other than `first`.
+    pub(super) fn may_start_with(&self, first: Option<Digest>) -> bool {
+        !self.has(ChunkIndex(0)) || first.is_none() || self.first.is_none() || self.first == first
+    }
+
+    /// Returns the number of groups of chunks for which the interrupted upload had chosen storage nodes. These are the
+    /// first groups of the file.
+    pub(super) fn groups(&self) -> u32 {
+        self.groups
+    }
+
+    /// True if the interrupted upload has stored the chunk.
+    pub(super) fn has(&self, index: ChunkIndex) -> bool {
+        self.is_placed(index.group())
+            && self.incomplete.get(&index.group()).is_none_or(|group| group.stored.has(index.slot()))
+    }
+
+    /// True if the interrupted upload had chosen storage nodes for this group of chunks.
+    pub(super) fn is_placed(&self, group: GroupIndex) -> bool {
+        group.0 < self.groups
+    }
+
+    /// Returns the epoch under which to write the missing chunks of a group: one higher than in the interrupted upload.
+    /// The epoch is the number of the group's choice of storage nodes.
+    pub(super) fn epoch_wanted(&self, group: GroupIndex) -> Epoch {
+        self.incomplete.get(&group).map_or(Epoch::FIRST, |group| group.epoch.next())
+    }
+
+    fn add(&mut self, interrupted: &InterruptedUpload<'_>, group: &UploadGroup, stored: ChunkMask) {
+        let all = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
+        if !all.without(stored).is_empty() {
+            self.incomplete.insert(group.placement.group, IncompleteGroup { epoch: group.placement.epoch, stored });
+        }
+        for slot in stored.slots() {
+            let index = group.placement.group.chunk(slot);
+            self.chunks += 1;
+            self.bytes += u64::from(interrupted.chunk_size.chunk_length(interrupted.size, u64::from(index.0)));
+        }
+    }
+
+    /// Creates a state for tests in which the first `groups` groups of chunks have storage nodes. `incomplete` lists
+    /// the groups with missing chunks: group, epoch and stored chunks.
+    #[cfg(test)]
+    pub(super) fn of(groups: u32, incomplete: &[(u32, u32, ChunkMask)]) -> ResumeState {
+        let lacking = |(group, epoch, stored): &(u32, u32, ChunkMask)| {
+            (GroupIndex(*group), IncompleteGroup { epoch: Epoch(*epoch), stored: *stored })
+        };
+        ResumeState { groups, incomplete: incomplete.iter().map(lacking).collect(), ..ResumeState::default() }
+    }
+}
+
+/// Requests one page of the groups of chunks in an interrupted upload, beginning with `first`. Returns at least one
+/// group and at most `count`.
+pub(super) async fn locate(
+    client: &ClientContext,
+    interrupted: &InterruptedUpload<'_>,
+    first: GroupIndex,
+    count: u32,
+) -> Result<Vec<UploadGroup>, ClientError> {
+    let limit = count.min(u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX));
+    let request = LocateUpload { blob: interrupted.blob, nonce: interrupted.nonce, first, limit };
+    let page: UploadPage = client.leader.ask(&request, Subject::Upload(interrupted.target)).await?;
+    let in_order = page.groups.iter().zip(first.0..).all(|(group, index)| group.placement.group == GroupIndex(index));
+    if page.groups.is_empty() || page.groups.len() > limit as usize || !in_order {
+        return Err(ClientError::InvalidReply("a page of an upload has other groups than requested"));
+    }
+    Ok(page.groups)
+}
+
+/// Asks the storage nodes of incomplete groups which chunks of these groups they hold.
+async fn ask_nodes(
+    client: &ClientContext,
+    interrupted: &InterruptedUpload<'_>,
+    page: &[UploadGroup],
+) -> BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> {
+    let mut requests: BTreeMap<NodeAddress, Vec<HeldChunks>> = BTreeMap::new();
+    for group in page {
+        let all = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
+        if all.without(resume::recorded(group, interrupted.chunk_size, interrupted.size)).is_empty() {
+            continue;
+        }
+        let request = HeldChunks { placement: group.placement.clone() };
+        for node in &group.placement.nodes {
+            requests.entry(*node).or_default().push(request.clone());
+        }
+    }
+    let mut calls: FuturesUnordered<_> =
+        requests.into_iter().map(|(node, requests)| ask_node(client, node, requests)).collect();
+    let mut held: BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> = BTreeMap::new();
+    while let Some(lists) = calls.next().await {
+        for (node, group, chunks) in lists {
+            held.entry(group).or_default().push((node, chunks));
+        }
+    }
+    held
+}
+
+/// Asks one storage node which chunks it holds. Stops after the first failure; chunks that the node did not list are
+/// sent again.
+async fn ask_node(
+    client: &ClientContext,
+    node: NodeAddress,
+    requests: Vec<HeldChunks>,
+) -> Vec<(NodeId, GroupIndex, HeldChunkList)> {
+    let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+    let mut lists = Vec::new();
+    for request in requests {
+        let deadline = Instant::now() + LIST_TIMEOUT;
+        match client.peers.call(&to, ConnectionClass::Bulk, &request, deadline).await {
+            Ok(list) => lists.push((node.node, request.placement.group, list)),
+            failed => {
+                tracing::info!(node = %node.node, ?failed, "a storage node did not list its chunks of the upload");
+                if !matches!(&failed, Err(error) if error.needs_new_token()) {
+                    client.peer_health.record_failure(node.node);
+                }
+                break;
+            }
+        }
+    }
+    lists
+}
+
+/// Reports to the metadata leader which chunks the storage nodes hold.
+async fn report(
+    client: &ClientContext,
+    interrupted: &InterruptedUpload<'_>,
+    reports: Vec<(GroupPlacement, GroupReport)>,
+) -> Result<(), ClientError> {
+    let Some((placement, _)) = reports.first() else { return Ok(()) };
+    let request = AllocateGroup {
+        blob: interrupted.blob,
+        nonce: interrupted.nonce,
+        group: placement.group,
+        epoch: placement.epoch,
+        excluded: Vec::new(),
+        reports: reports.into_iter().map(|(_, report)| report).collect(),
+    };
+    client.leader.ask(&request, Subject::Upload(interrupted.target)).await.map(drop)
+}

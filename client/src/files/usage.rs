@@ -1,0 +1,95 @@
+//! Usage and quotas. The cluster keeps the sums of each directory, so no call reads a tree, except [`Admin::check_usage`].
+
+use crate::admin::cluster::Admin;
+use crate::files::error::{ClientError, Subject};
+use crate::files::tree::Tree;
+use dfs_core::id::{BlobNumber, InodeId};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    AbortUpload, CheckUsage, FileTarget, ListQuotas, ListUsage, Quota, QuotaChange, QuotaPage, SetQuota, ShowSpace,
+    ShowUsage, Space, TargetUsage, UsagePage,
+};
+use std::collections::BTreeSet;
+
+/// Maximum number of directories that a check of the sums returns.
+const WRONG_SUMS_MAX: usize = 1000;
+
+impl Tree {
+    /// Returns the usage of a directory or file, and the quotas that apply to it.
+    ///
+    /// # Errors
+    /// The target does not exist.
+    pub async fn usage(&self, target: impl Into<FileTarget>) -> Result<TargetUsage, ClientError> {
+        let request = ShowUsage { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
+    }
+
+    /// Returns one page of the directories in a directory, with their usage. `after` is the last one of the previous page.
+    pub async fn usage_page(&self, directory: InodeId, after: Option<InodeId>) -> Result<UsagePage, ClientError> {
+        let page: UsagePage = self.client.leader.ask(&ListUsage { directory, after }, Subject::Cluster).await?;
+        if page.more && page.directories.last().map(|(_, usage)| usage.inode) <= after {
+            return Err(ClientError::InvalidReply("a page of directories does not follow the previous one"));
+        }
+        Ok(page)
+    }
+
+    /// Changes the limits of a directory, and returns the new ones. They may be below its usage.
+    ///
+    /// # Errors
+    /// The target does not exist, or is a file.
+    pub async fn set_quota(
+        &self,
+        target: impl Into<FileTarget>,
+        change: impl Into<QuotaChange>,
+    ) -> Result<Quota, ClientError> {
+        let target = target.into();
+        self.ask_once(SetQuota { target: target.clone(), change: change.into() }, Subject::File(&target)).await
+    }
+
+    /// Returns one page of all quotas. `after` is [`QuotaPage::next`] of the previous page.
+    pub async fn quota_page(&self, after: Option<InodeId>) -> Result<QuotaPage, ClientError> {
+        let page: QuotaPage = self.client.leader.ask(&ListQuotas { after }, Subject::Cluster).await?;
+        if page.next.is_some() && page.next <= after {
+            return Err(ClientError::InvalidReply("a page of quotas does not follow the previous one"));
+        }
+        Ok(page)
+    }
+
+    /// Returns the space for writes to a file or below a directory: that of its quotas, or else of the cluster.
+    pub async fn space(&self, inode: InodeId) -> Result<Space, ClientError> {
+        self.client.leader.ask(&ShowSpace { inode }, Subject::Cluster).await
+    }
+
+    /// Gives up an unfinished upload, which then fails if it still runs. Returns false if it is not open.
+    pub async fn abort_upload(&self, blob: BlobNumber) -> Result<bool, ClientError> {
+        match self.client.leader.ask(&AbortUpload { blob, nonce: None }, Subject::Cluster).await {
+            // Only an administrator learns whether an upload is closed, or hidden from it.
+            Err(ClientError::UploadGone { .. } | ClientError::Refused(Refusal::UploadGone)) => Ok(false),
+            aborted => aborted,
+        }
+    }
+}
+
+impl Admin {
+    /// Recomputes the sums of all directories, and returns those whose recorded sums differ.
+    pub async fn check_usage(&self) -> Result<BTreeSet<InodeId>, ClientError> {
+        let suspects = self.find_wrong_sums().await?;
+        // Writes that cancel each other can make a large directory look wrong once.
+        Ok(if suspects.is_empty() { suspects } else { &suspects & &self.find_wrong_sums().await? })
+    }
+
+    async fn find_wrong_sums(&self) -> Result<BTreeSet<InodeId>, ClientError> {
+        let (mut wrong, mut request) = (BTreeSet::new(), CheckUsage { from: None });
+        loop {
+            let checked = self.0.leader.ask(&request, Subject::Cluster).await?;
+            wrong.extend(checked.wrong.into_iter().take(WRONG_SUMS_MAX - wrong.len()));
+            if checked.next.is_none() || wrong.len() == WRONG_SUMS_MAX {
+                return Ok(wrong);
+            }
+            if checked.next == request.from {
+                return Err(ClientError::InvalidReply("the check of usage does not advance"));
+            }
+            request.from = checked.next;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Makes all commits of one write a single request, which takes effect at most once.
+//!
+//! A refusal is not recorded, so a delayed duplicate of a refused commit can still be executed. All commits of a write
+//! therefore have the same request id. Their `first_tried` must not be later than such an execution, but as late as
+//! possible, because a busy cluster keeps results for less than a minute:
+//!
+//! - A refusal shows that nothing was executed until then. So the time before the refused commit is early enough.
+//! - If no refused commit can ever succeed, the present time is early enough.
+//! - A commit without a reply shows nothing. So the next one keeps its time.
+
+use crate::files::error::{ClientError, ErrorKind};
+use dfs_core::id::{BlobNumber, RequestId};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::ClusterTime;
+use dfs_core::wire::metadata::{Commit, CommitTarget, UploadedBytes};
+use std::collections::BTreeSet;
+
+/// The failed commits of one write. See [`FileWriter::resume`](super::FileWriter::resume).
+#[derive(Debug)]
+pub struct CommitTries {
+    id: RequestId,
+    /// A cluster time from before the last refused commit, or the `first_tried` of a commit without a reply.
+    refused_at: ClusterTime,
+    /// The uploads of the failed commits that could still succeed. `None` stands for commits without an upload.
+    undecided: BTreeSet<Option<BlobNumber>>,
+    /// The upload whose last chunk reports the leader has recorded.
+    reported: Option<BlobNumber>,
+}
+
+impl CommitTries {
+    /// Starts a write. `id` must be random.
+    #[must_use]
+    pub fn new(id: RequestId) -> CommitTries {
+        CommitTries { id, refused_at: ClusterTime(0), undecided: BTreeSet::new(), reported: None }
+    }
+
+    /// Returns true if a commit of the write may have taken effect, or still can.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        !self.undecided.is_empty()
+    }
+
+    pub(super) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    /// Returns `first_tried` for the next commit. `now` is the latest known cluster time.
+    pub(super) fn first_tried(&self, now: ClusterTime) -> ClusterTime {
+        if self.undecided.is_empty() { now } else { self.refused_at }
+    }
+
+    /// Returns the commit to send. Repeated reports would count copies again that were found damaged since.
+    pub(super) fn without_recorded_reports(&self, commit: &Commit) -> Commit {
+        let mut commit = commit.clone();
+        if let Some(UploadedBytes::Open(upload)) = &mut commit.upload
+            && self.reported == Some(upload.blob)
+        {
+            upload.reports.clear();
+        }
+        commit
+    }
+
+    /// Records a failed commit. `before` is a cluster time from before it was sent.
+    pub(super) fn handle_refused(&mut self, commit: &Commit, error: &ClientError, before: ClusterTime) {
+        let blob = commit.upload.as_ref().map(|upload| match upload {
+            UploadedBytes::Open(upload) => upload.blob,
+            UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => upload.prepared.placement.blob.number,
+        });
+        self.refused_at = if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
+        match error {
+            // The commit stays undecided: a delayed try can succeed if the target gets its old number of copies back.
+            ClientError::Refused(Refusal::PreparedForOtherTarget) => drop(self.undecided.insert(blob)),
+            _ if error.needs_new_upload() && blob.is_some() => drop(self.undecided.remove(&blob)),
+            // A file can get a name back, but never a revision.
+            ClientError::Replaced { .. } if matches!(commit.target, CommitTarget::Inode(_)) => {}
+            _ => drop(self.undecided.insert(blob)),
+        }
+        if matches!(error, ClientError::Refused(Refusal::CopiesPending { .. })) {
+            self.reported = blob;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::id::{Epoch, GroupIndex, InodeId, UploadNonce};
+    use dfs_core::name::FileName;
+    use dfs_core::wire::metadata::{Expect, FinishedUpload, GroupReport};
+
+    const NOW: ClusterTime = ClusterTime(1000);
+
+    fn commit(blob: u64) -> Commit {
+        let reports = vec![GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: Vec::new() }];
+        let upload = FinishedUpload { blob: BlobNumber(blob), nonce: UploadNonce(1), size: 1, reports };
+        Commit {
+            upload: Some(UploadedBytes::Open(upload)),
+            ..Commit::whole(CommitTarget::Inode(InodeId(2)), Expect::Any, 1)
+        }
+    }
+
+    /// Returns the state after refusals of commits with these blobs, at the times 1, 2 and so on.
+    fn after(refusals: &[(u64, Refusal)]) -> CommitTries {
+        let mut tries = CommitTries::new(RequestId(1));
+        for ((blob, refusal), time) in refusals.iter().zip(1..) {
+            let error = match refusal {
+                Refusal::Replaced => ClientError::Replaced { name: FileName::new("a").unwrap() },
+                refusal => ClientError::Refused(refusal.clone()),
+            };
+            tries.handle_refused(&commit(*blob), &error, ClusterTime(time));
+        }
+        tries
+    }
+
+    #[test]
+    fn a_commit_is_dated_before_the_last_refusal_while_an_earlier_one_can_succeed() {
+        let first_tried = |refusals: &[(u64, Refusal)]| after(refusals).first_tried(NOW).0;
+        let pending = Refusal::CopiesPending { chunks: 1 };
+        assert_eq!(first_tried(&[]), NOW.0);
+        assert_eq!(first_tried(&[(7, pending.clone()), (7, pending.clone())]), 2);
+        assert_eq!(first_tried(&[(7, pending), (7, Refusal::CopiesLost)]), NOW.0);
+        assert_eq!(first_tried(&[(7, Refusal::TooManyExtents { span: (0..1).into() }), (8, Refusal::CopiesLost)]), 2);
+        assert_eq!(first_tried(&[(7, Refusal::Replaced)]), NOW.0);
+    }
+
+    #[test]
+    fn commits_after_one_without_a_reply_keep_its_time() {
+        let tries = after(&[(7, Refusal::Replaced), (7, Refusal::DeadlineExceeded), (7, Refusal::Unavailable)]);
+        assert_eq!((tries.is_undecided(), tries.first_tried(NOW).0), (true, 2));
+    }
+
+    #[test]
+    fn recorded_reports_are_not_sent_again() {
+        let tries = after(&[(7, Refusal::CopiesPending { chunks: 1 }), (7, Refusal::Replaced)]);
+        assert_ne!(tries.without_recorded_reports(&commit(7)), commit(7));
+        assert_eq!(tries.without_recorded_reports(&commit(8)), commit(8));
+    }
+}

@@ -1,0 +1,211 @@
+//! Writes the bytes of a source: as a new file, at the end of a file, or over a range of a file.
+
+use super::FileChange;
+use crate::files::error::ClientError;
+use crate::files::source::Source;
+use crate::files::sparse::SparseLayout;
+use crate::files::tree::Tree;
+use crate::files::upload::{StagedUpload, Stager};
+use dfs_core::range::FileSpan;
+use dfs_core::refusal::Refusal;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{
+    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath,
+    FileTarget, NewInode, NewObject, UploadTarget,
+};
+
+/// What happens if a file has the name that a new file should get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replace {
+    /// The write succeeds only if the name is free.
+    Never,
+    /// Replaces the file that has the name when the write begins, unless another client changes or replaces it meanwhile
+    /// (compare-and-swap). Also succeeds if the name is free at the end.
+    Unchanged,
+    /// Replaces any file, so the last commit wins.
+    Any,
+    /// Appends to the file that has the name at the commit. Creates the file if there is none.
+    Append,
+}
+
+impl Replace {
+    /// Returns the target of an upload for the name `path`.
+    pub(crate) fn upload_target(self, path: FilePath) -> UploadTarget {
+        match self {
+            Replace::Never => UploadTarget::Create(path),
+            Replace::Unchanged | Replace::Any => UploadTarget::Replace(path),
+            Replace::Append => UploadTarget::Append(path),
+        }
+    }
+}
+
+/// A name for a new file, and what must have this name at the commit.
+#[derive(Debug)]
+pub(super) struct ExpectedName<'a> {
+    tree: &'a Tree,
+    pub(super) path: FilePath,
+    pub(super) replace: Replace,
+    /// For [`Replace::Unchanged`]: what was found when the write began.
+    found: Option<Expect>,
+}
+
+impl<'a> ExpectedName<'a> {
+    pub(super) fn new(tree: &'a Tree, path: FilePath, replace: Replace) -> ExpectedName<'a> {
+        ExpectedName { tree, path, replace, found: None }
+    }
+
+    /// Returns what the commit expects.
+    pub(super) async fn expect(&mut self) -> Result<Expect, ClientError> {
+        Ok(match (self.replace, self.found) {
+            (Replace::Never, _) => Expect::Absent,
+            (Replace::Any | Replace::Append, _) => Expect::Any,
+            (Replace::Unchanged, Some(found)) => found,
+            (Replace::Unchanged, None) => *self.found.insert(self.look_up().await?),
+        })
+    }
+
+    /// Handles a conflict. The write goes on only if the expected file has lost the name, and no other one has it.
+    pub(super) async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
+        match self.found {
+            None => Err(conflict),
+            Some(Expect::Revision(_)) if self.look_up().await? == Expect::Absent => {
+                self.found = Some(Expect::Absent);
+                Ok(())
+            }
+            Some(_) => Err(ClientError::Replaced { name: self.path.name.clone() }),
+        }
+    }
+
+    async fn look_up(&self) -> Result<Expect, ClientError> {
+        match self.tree.stat(FileTarget::Path(self.path.clone())).await {
+            Err(ClientError::NotFound { .. }) => Ok(Expect::Absent),
+            found => Ok(Expect::Revision(found?.revision())),
+        }
+    }
+}
+
+/// Where the bytes of a source go.
+#[derive(Debug)]
+pub(crate) struct Destination<'a>(Place<'a>);
+
+#[derive(Debug)]
+enum Place<'a> {
+    Name(ExpectedName<'a>, NewInode),
+    Object(Box<NewObject>, FileAttributes),
+    Range { file: &'a FileInfo, offset: u64, modified: FileTime },
+}
+
+impl<'a> Destination<'a> {
+    /// A new file with the name `path`, or the end of the file with that name.
+    pub(crate) fn name(tree: &'a Tree, path: FilePath, replace: Replace, new: NewInode) -> Destination<'a> {
+        Destination(Place::Name(ExpectedName::new(tree, path, replace), new))
+    }
+
+    /// A new object with the times, the permissions and the owner in `attributes`.
+    pub(crate) fn object(object: NewObject, attributes: FileAttributes) -> Destination<'a> {
+        Destination(Place::Object(Box::new(object), attributes))
+    }
+
+    /// The bytes of this revision of a file from `offset` on.
+    pub(crate) fn range(file: &'a FileInfo, offset: u64, modified: FileTime) -> Destination<'a> {
+        Destination(Place::Range { file, offset, modified })
+    }
+
+    /// Returns true if the bytes cover some that the file has.
+    pub(crate) fn overwrites(&self) -> bool {
+        matches!(self.0, Place::Range { .. })
+    }
+}
+
+/// Writes a source, which can be read only once.
+pub(crate) struct SourceUpload<'a, S> {
+    stager: Stager<'a, S>,
+    /// Where the bytes belong, if the source leaves out its holes.
+    layout: Option<SparseLayout>,
+    destination: Place<'a>,
+    staged: Option<StagedUpload>,
+}
+
+impl<'a, S: Source> SourceUpload<'a, S> {
+    pub(crate) fn new(
+        stager: Stager<'a, S>,
+        layout: Option<SparseLayout>,
+        Destination(destination): Destination<'a>,
+    ) -> SourceUpload<'a, S> {
+        SourceUpload { stager, layout, destination, staged: None }
+    }
+
+    /// Reports the last progress after the commit, or aborts the upload if the `error` of the write ends it for good.
+    pub(crate) async fn finish(self, error: Option<&ClientError>) {
+        self.stager.finish(error).await;
+    }
+}
+
+impl<S: Source> FileChange for SourceUpload<'_, S> {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    /// Plans the commit of an empty source. The size is known only after the upload.
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        Ok(match &mut self.destination {
+            Place::Name(name, new) => {
+                let whole = Commit::whole(CommitTarget::Path(name.path.clone(), *new), name.expect().await?, 0);
+                match name.replace {
+                    Replace::Append => Commit { mode: CommitMode::Append, ..whole },
+                    Replace::Never | Replace::Unchanged | Replace::Any => whole,
+                }
+            }
+            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => Commit {
+                attributes: AttributeChange {
+                    modified: Some(*modified),
+                    accessed: *accessed,
+                    mode: *mode,
+                    owner: *owner,
+                    clears_set_id: false,
+                },
+                ..Commit::whole(CommitTarget::Object(object.clone()), Expect::Any, 0)
+            },
+            Place::Range { file, .. } => {
+                let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), 0);
+                Commit { mode: CommitMode::InPlace, size: file.size, ..whole }
+            }
+        })
+    }
+
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        let staged = match self.staged.clone() {
+            Some(staged) => staged,
+            None => self.staged.insert(self.stager.stage().await?).clone(),
+        };
+        let (offset, modified) = match self.destination {
+            Place::Name(_, new) => (0, new.attributes.modified),
+            Place::Object(_, attributes) => (0, attributes.modified),
+            Place::Range { offset, modified, .. } => (offset, modified),
+        };
+        if let Some(SparseLayout { size, data }) = &self.layout {
+            (commit.ranges, commit.size) = (data.iter().copied().map(EditedRange::uploaded).collect(), *size);
+        } else if staged.size() > 0 {
+            let end = offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;
+            commit.ranges = vec![EditedRange::uploaded(FileSpan::from(offset..end))];
+            commit.size = commit.size.max(end);
+            commit.attributes.modified = Some(modified);
+        }
+        Ok(staged)
+    }
+
+    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
+        self.staged = None;
+        if self.stager.can_stage_again() { Ok(()) } else { Err(cause) }
+    }
+
+    async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
+        match &mut self.destination {
+            Place::Name(name, _) => name.rebase(conflict).await,
+            Place::Object(..) => Err(conflict),
+            Place::Range { file, .. } => Err(ClientError::Replaced { name: file.name.clone() }),
+        }
+    }
+}

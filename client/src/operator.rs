@@ -1,0 +1,15 @@
+//! What the tools for operators share: reports, diagnoses, advice, and the names and local files that users give them.
+//!
+//! This is the top layer of the crate. It turns the values and errors of `files` and `admin` into sentences and JSON,
+//! and is the only layer that names the commands of `dfs-cli`.
+//!
+//! Deliberately absent: printing, and exit codes.
+
+pub mod diagnosis;
+pub mod failure;
+pub mod local_file;
+pub mod naming;
+pub mod rate_limit;
+pub mod report;
+mod summary;
+pub mod why;

@@ -1,0 +1,138 @@
+//! The verdict on a cluster, and its problems with what to do about each.
+//!
+//! `status`, `status --check` and the dashboard all show a [`Diagnosis`], so they cannot disagree. A cluster is healthy
+//! only with proof: what the leader has not checked yet is a problem too.
+//!
+//! Deliberately absent: requests and clocks. The caller passes in what it has received.
+
+mod leaderless;
+mod reported;
+
+use crate::files::error::ClientError;
+use dfs_core::health::{self, Impact};
+use dfs_core::id::NodeName;
+use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::fmt;
+
+pub use dfs_core::health::EXPIRY_WARNING;
+
+/// The state of a cluster in one word. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The leader has checked everything, and nothing needs an operator.
+    Healthy,
+    /// The cluster works, but redundancy or a safeguard is reduced, or was not checked yet.
+    Degraded,
+    /// Some data cannot be read, or one more failure can lose it.
+    DataAtRisk,
+    /// The cluster serves no requests, or accepts no uploads.
+    Unavailable,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Verdict::Healthy => "healthy",
+            Verdict::Degraded => "degraded",
+            Verdict::DataAtRisk => "data at risk",
+            Verdict::Unavailable => "unavailable",
+        })
+    }
+}
+
+impl From<Impact> for Verdict {
+    fn from(impact: Impact) -> Verdict {
+        match impact {
+            Impact::Notice => Verdict::Healthy,
+            Impact::Unchecked | Impact::Degraded => Verdict::Degraded,
+            Impact::DataAtRisk => Verdict::DataAtRisk,
+            Impact::Unavailable => Verdict::Unavailable,
+        }
+    }
+}
+
+/// One thing that is wrong with a cluster, and what to do about it. The texts are in lower case, on one line, and have no
+/// full stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// What the problem is about.
+    pub cause: health::Problem,
+    /// What is wrong.
+    pub message: String,
+    /// What to do. If there is a command, the advice ends with the step that the command performs.
+    pub advice: String,
+    /// A command line to copy, such as `dfs-cli fsck --unavailable`.
+    pub command: Option<String>,
+}
+
+impl Problem {
+    /// Returns the verdict on a cluster that has only this problem. A notice leaves it healthy.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        self.cause.kind().impact().into()
+    }
+}
+
+/// The verdict on a cluster, with its reasons.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The worst verdict of any problem.
+    pub verdict: Verdict,
+    /// Everything that is wrong, worst first. A healthy cluster can have notices.
+    pub problems: Vec<Problem>,
+}
+
+impl Diagnosis {
+    /// Judges a cluster by the summary of its leader. See also [`Diagnosis::with_certificates`].
+    #[must_use]
+    pub fn of(summary: &ClusterSummary) -> Diagnosis {
+        Diagnosis::new(summary.problems.iter().map(|problem| reported::explain(problem, summary)).collect())
+    }
+
+    /// Judges a cluster without a leader. `responding` has the descriptions of those members of `leadership` that respond.
+    #[must_use]
+    pub fn without_leader(leadership: &Leadership, responding: &[&NodeDescription]) -> Diagnosis {
+        Diagnosis::new(vec![leaderless::explain(leadership, responding)])
+    }
+
+    /// Judges a cluster in which no metadata node responds. `error` is that of the request.
+    #[must_use]
+    pub fn unreachable(error: &ClientError) -> Diagnosis {
+        Diagnosis::new(vec![Problem {
+            cause: health::Problem::Unreachable,
+            message: error.to_string().lines().next().unwrap_or_default().to_owned(),
+            advice: reported::START_MEMBERS.to_owned(),
+            command: None,
+        }])
+    }
+
+    /// Like [`Diagnosis::of`], but judges the certificates of the authority and of `nodes` at the time `now`. The leader does not know
+    /// those of the other metadata nodes.
+    #[must_use]
+    pub fn with_certificates(
+        summary: &ClusterSummary,
+        authority: WallTime,
+        nodes: impl IntoIterator<Item = (NodeName, WallTime)>,
+        now: WallTime,
+    ) -> Diagnosis {
+        let found = health::certificate_problems(authority, nodes, now);
+        let others = summary.problems.iter().filter(|problem| found.iter().all(|own| own.kind() != problem.kind()));
+        Diagnosis::new(others.chain(&found).map(|problem| reported::explain(problem, summary)).collect())
+    }
+
+    fn new(mut problems: Vec<Problem>) -> Diagnosis {
+        problems.sort_by_key(|problem| Reverse(problem.cause.kind().impact()));
+        Diagnosis { verdict: problems.first().map_or(Verdict::Healthy, Problem::verdict), problems }
+    }
+
+    /// Returns the worst problem, unless the cluster is healthy.
+    #[must_use]
+    pub fn reason(&self) -> Option<&Problem> {
+        self.problems.first().filter(|_| self.verdict != Verdict::Healthy)
+    }
+}

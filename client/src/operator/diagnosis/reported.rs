@@ -1,0 +1,469 @@
+//! The message for each problem: what is wrong, and what to do.
+
+use super::Problem;
+use crate::operator::report::moment::span;
+use crate::operator::report::words::{argument, disk_failure};
+use crate::operator::report::{mirror_name, rfc3339};
+use dfs_core::health::{HostOutage, MirrorFault};
+use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
+use dfs_core::refusal::Refusal;
+use dfs_core::repair::WaitReason;
+use dfs_core::settings::write_quorum;
+use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode};
+
+/// A message names at most this many nodes.
+const NAMED_NODES_MAX: usize = 4;
+pub(super) const START_MEMBERS: &str = "start the metadata nodes; if they run, check their addresses and the network";
+const RECOVER: &str = "meta recover --help";
+const ROTATE: &str = "certs rotate --recovery-key recovery.key";
+
+/// What to do about a problem.
+struct Remedy {
+    advice: String,
+    command: Option<String>,
+}
+
+fn advise(advice: impl Into<String>) -> Remedy {
+    Remedy { advice: advice.into(), command: None }
+}
+
+impl Remedy {
+    /// Adds a command with these arguments of `dfs-cli`.
+    fn run(self, arguments: impl AsRef<str>) -> Remedy {
+        Remedy { command: Some(format!("dfs-cli {}", arguments.as_ref())), ..self }
+    }
+}
+
+pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
+    let (message, Remedy { advice, command }) = words(problem, summary);
+    Problem { cause: problem.clone(), message, advice, command }
+}
+
+fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, Remedy) {
+    let name = status.map_or("a directory".to_owned(), mirror_name);
+    let directory =
+        status.and_then(|it| it.directory.as_ref()).map_or("--help".to_owned(), |it| argument(format!("dfs:/{it}")));
+    let (target, activity) = (status.and_then(MirrorStatus::target), status.and_then(|it| it.activity.as_ref()));
+    let run = |advice: &str, verb: &str| advise(advice).run(format!("mirror {verb} {directory}"));
+    match (fault, activity.and_then(|it| it.failure.as_ref())) {
+        (MirrorFault::Unconfirmed, _) => (
+            format!(
+                "{name} is read-only since a recovery, because the sites of its mirror may have switched after the backup"
+            ),
+            run("look at `dfs-cli mirror status` at both sites; if its role is right, confirm it", "confirm"),
+        ),
+        (MirrorFault::Differs, _) => (
+            format!("the mirror of {name} differs from its source"),
+            run("`dfs-cli mirror verify` names the files; report this bug, and repair the copy", "resync"),
+        ),
+        (MirrorFault::Fails, Some(failure)) => {
+            (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
+        }
+        (MirrorFault::Fails | MirrorFault::Late, _) => (
+            format!("the mirror of {name} is {} behind", span(status.and_then(MirrorStatus::lag).unwrap_or_default())),
+            match activity {
+                _ if target.is_some_and(|target| target.is_paused) => run("it is paused; resume it", "resume"),
+                None => run(
+                    "no machine runs it; start the service on one that `dfs-cli mirror add` has given the keys",
+                    "status",
+                ),
+                Some(_) => run("check its limit and the link to the source; see its progress", "status"),
+            },
+        ),
+    }
+}
+
+fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
+    let at_least = if summary.repair.more { "at least " } else { "" };
+    let chunks_have = |chunks: &u64| format!("{at_least}{}", count(*chunks, "chunk has", "chunks have"));
+    match problem {
+        Reported::MetadataOutdated(node) => (
+            format!(
+                "the metadata is an old copy: {node} has seen later changes, so files are neither served nor deleted"
+            ),
+            advise("keep all data directories, and recover the metadata").run(RECOVER),
+        ),
+        Reported::HistoryRefused(nodes) => (
+            format!(
+                "{} another recovery of the metadata that outranks this one",
+                count(*nodes, "storage node knows", "storage nodes know")
+            ),
+            advise("start the metadata of that recovery, or recover again while the storage nodes are running")
+                .run(RECOVER),
+        ),
+        Reported::UnknownChunks(bytes) => (
+            format!("storage nodes keep {bytes} of files that a recovery has lost"),
+            advise("if you miss files, recover a newer backup; otherwise free the space").run("meta discard-unknown"),
+        ),
+        Reported::CopiesUnchecked => (
+            "the leader has not finished its search for missing and misplaced copies".to_owned(),
+            advise("wait: it searches after each election, the death of a node, and a change of the hosts"),
+        ),
+        Reported::ChunksUnavailable(chunks) => (
+            format!("{at_least}{} cannot be read", count(*chunks, "chunk", "chunks")),
+            advise("start the storage nodes that are down, and keep their disks; list the files")
+                .run("fsck --unavailable"),
+        ),
+        Reported::ChunksWithLastCopy(chunks) => {
+            (format!("{} only one live copy left", chunks_have(chunks)), missing_copies(summary))
+        }
+        Reported::ChunksUnderReplicated(chunks) => {
+            (format!("{} too few copies", chunks_have(chunks)), missing_copies(summary))
+        }
+        Reported::StorageDisksHang(nodes) => {
+            let remedy = about_first(nodes, summary, "check the disk, or drain the node", "drain");
+            (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
+        }
+        Reported::NoSpaceForBackup(nodes) => (
+            format!("a backup of the metadata does not fit on {}, and freeing space needs one", storage_names(nodes, summary)),
+            advise("make room on these disks"),
+        ),
+        Reported::MetadataNodesDegraded(nodes) => degraded_members(*nodes, summary),
+        Reported::MetadataNodesDiverged(nodes) => (
+            format!(
+                "{} diverged from the others: {}",
+                count(*nodes, "metadata node has", "metadata nodes have"),
+                member_names(summary, |node| node.differs)
+            ),
+            advise("it is usually rebuilt from the leader within a minute; otherwise its log says what it waits for"),
+        ),
+        Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
+        Reported::StorageNodesDegraded(_) => degraded_storage(summary),
+        Reported::HostDown(outage) => host_down(outage),
+        Reported::DiskFailed(node) => match summary.disks.get(node) {
+            Some(disk) => (disk_failure(disk), advise(format!("mount a new disk there, or the old one if it works; then, on {}", disk.host))
+                .run(format!("disks replace {}", argument(disk.disk.directory.clone())))),
+            None => (format!("the disk of {} has failed", NodeName::storage(*node)), advise("replace it").run("disks replace --help")),
+        },
+        Reported::GatewaysDown(nodes) => {
+            let down = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
+            let names = list(down.map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host)).collect());
+            (format!("no S3 requests are served by {names}"), advise("start the service on that machine; check it there").run("doctor"))
+        }
+        Reported::UploadsRefused(reason) => (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary)),
+        Reported::FewHosts(1) => (
+            "all storage nodes are on one host: files survive the loss of a disk, but not of the host".to_owned(),
+            advise("for production, add storage nodes on other hosts"),
+        ),
+        Reported::FewHosts(hosts) => (
+            format!("the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement share hosts"),
+            advise("add storage nodes on other hosts"),
+        ),
+        Reported::Incomplete { metadata_nodes, storage_hosts } => incomplete(*metadata_nodes, *storage_hosts),
+        Reported::IssuerExposed(node) => (
+            format!(
+                "the removed {} knows the key with which the cluster signs certificates",
+                NodeName::metadata(*node)
+            ),
+            advise("replace that key").run(ROTATE),
+        ),
+        Reported::IssuerLost => (
+            "a recovery has lost the key with which the cluster signs, so nobody can join or renew".to_owned(),
+            advise("give it a new one").run(ROTATE),
+        ),
+        Reported::RevocationsAwaited(nodes) => (
+            format!("after the recovery, clients wait for the revocation lists of {}", storage_names(nodes, summary)),
+            advise("start these nodes; if they are lost, name them with --without").run("certs admit"),
+        ),
+        Reported::KeysWaiting(keys) => (
+            format!("the cluster refuses {} that it has not known since its recovery", count(*keys, "key", "keys")),
+            advise("admit or revoke each").run("certs admit"),
+        ),
+        Reported::KeysUnknown(nodes) => (
+            format!(
+                "a recovery has lost the record of {}, whose certificates are no longer renewed",
+                storage_names(nodes, summary)
+            ),
+            advise("use the recovery key on each of these machines").run("certs renew --recovery-key recovery.key"),
+        ),
+        Reported::WriteDomainsLowered(domains) => (
+            format!(
+                "write_domains_max is {domains}: the loss of {} can lose acknowledged files",
+                count(*domains, "host", "hosts")
+            ),
+            advise("raise the setting when enough hosts are back")
+                .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
+        ),
+        Reported::NoLeader => ("the metadata nodes have no leader".to_owned(), advise("start those that are down")),
+        Reported::Unreachable => ("no metadata node responds".to_owned(), advise(START_MEMBERS)),
+        Reported::CertificateExpires(node, expires) => (
+            format!("the certificate of {node} is valid only until {}", rfc3339(*expires)),
+            advise("renew the certificates; running nodes load them by themselves").run("certs renew --help"),
+        ),
+        Reported::AuthorityExpires(expires) => (
+            format!("the certificate of the authority is valid only until {}", rfc3339(*expires)),
+            advise("create a new authority, issue all certificates again and restart all nodes").run("certs ca --help"),
+        ),
+        Reported::ChunksOnOneHost(chunks) => {
+            (format!("{} all copies on one host", chunks_have(chunks)), missing_copies(summary))
+        }
+        Reported::MajorityOnOneHost(host) => (
+            format!("the cluster stops without the host {host}, because the metadata nodes elsewhere are no majority"),
+            advise("add a metadata node on another host, and then remove one of this host").run("meta --help"),
+        ),
+        Reported::NoRecentBackup => (
+            match summary.backup_age_ms {
+                Some(age_ms) => format!("the latest backup of the metadata is {} old, and freeing space needs a newer one", rough_time(age_ms)),
+                None => "no storage node reports a backup of the metadata, and freeing space needs one".to_owned(),
+            },
+            advise("if this lasts, read the logs of the storage nodes, and check `backups` in their data directories; save one yourself")
+                .run("meta backup metadata.backup"),
+        ),
+        Reported::MetadataDisksFull(nodes) => (
+            format!("the disk of {} is nearly full", metadata_names(nodes)),
+            advise("make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full"),
+        ),
+        Reported::StorageDisksFull(nodes) => (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary)),
+        Reported::MetadataNodesBehind(nodes) => (
+            format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
+            advise("check its disk and its network; see the progress").run("nodes"),
+        ),
+        Reported::DrainStuck(reason) => (format!("a drain cannot continue: {reason}"), stuck_drain(summary)),
+        Reported::RepairIndexIncomplete(groups) => (
+            format!("an index of the metadata lacks {}, so missing copies are found late", count(*groups, "group of chunks", "groups of chunks")),
+            advise("this is a bug: keep the log of the metadata leader, and report it"),
+        ),
+        Reported::RevocationsFull => (
+            "the revocation list is full, so no key can be revoked and no user removed".to_owned(),
+            advise("create a new authority, and issue all certificates again").run("certs ca --help"),
+        ),
+        Reported::SessionsNearlyFull(sessions) => (
+            format!("{sessions} of {SESSIONS_MAX} sessions are in use, so mounts may get no locks"),
+            advise("end the sessions that are not needed; list them").run("locks"),
+        ),
+        Reported::AccessSecretLost => (
+            "a recovery has lost the secret behind S3 access keys, so they are refused".to_owned(),
+            advise("revoke the keys and create new ones, or import the exported secret").run("s3 secret import s3.secret"),
+        ),
+        Reported::FewMetadataNodes(nodes) => (
+            format!("the cluster has only {}, and stops without any of them", count(*nodes, "metadata node", "metadata nodes")),
+            advise(format!("for production, run {MACHINES_MIN} metadata nodes on different hosts")),
+        ),
+        Reported::SingleCopies => (
+            "files with a single copy are lost with its disk".to_owned(),
+            advise("if that is not intended, give them more copies").run("replication --help"),
+        ),
+        Reported::SpaceLow => (format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"), free_space(summary)),
+        Reported::QuotasNearlyFull(quotas) => (
+            format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
+            advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
+        ),
+        Reported::SnapshotsLate(roots) => (
+            format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
+            advise("check the clock of the leader, and release held snapshots if there are too many; list them").run("snapshot list"),
+        ),
+        Reported::MirrorFaulty(root, fault) => mirror_fault(summary.mirrors.iter().find(|it| it.place.root == *root), *fault),
+        Reported::WastefulFiles(quotas, files) => {
+            let names = Vec::from_iter(files.iter().map(ToString::to_string)).join(", ");
+            let worst = if names.is_empty() { names } else { format!("; the worst: {names}") };
+            (
+                format!("edited files keep so many unused bytes that writes below {} may fail{worst}", count(*quotas, "quota", "quotas")),
+                advise("write to these files again, which merges them, or raise the limit; list the quotas").run("quota"),
+            )
+        }
+        Reported::StorageNodesDraining(nodes) => (
+            format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes, summary)),
+            about_first(nodes, summary, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),
+        ),
+        Reported::StorageNodesSlow(nodes) => (
+            format!("other nodes report {} as slow", storage_names(nodes, summary)),
+            about_first(nodes, summary, "check the disk and the network; see the reports", "nodes"),
+        ),
+        Reported::StorageDiskErrors(nodes) => (
+            format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes, summary)),
+            about_first(nodes, summary, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
+        ),
+        Reported::ParityDisputed(nodes) => (
+            format!("{} computed different bytes for the same stripe in the last day; none of them were stored", storage_names(nodes, summary)),
+            advise("test the memory of these hosts; if one is named again and again, drain it").run("drain --help"),
+        ),
+        Reported::CodingHeldBack(obstacle) => (
+            format!("erasure coding converts no data: {obstacle}"),
+            advise("see what waits").run("erasure status"),
+        ),
+        Reported::UpgradeNotFinalized(level) => (
+            format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
+            advise("finalize the upgrade when all nodes have the new release; see which do").run("upgrade status"),
+        ),
+    }
+}
+
+/// Returns advice whose command is `verb` with the first of these storage nodes.
+fn about_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &str) -> Remedy {
+    match nodes.first() {
+        Some(node) => advise(advice).run(format!("{verb} {}", argument(summary.label(*node)))),
+        None => advise(advice),
+    }
+}
+
+fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
+    let members = if members.is_empty() { String::new() } else { format!(" and {}", metadata_names(members)) };
+    let repair = repair_in.map_or("repair replaces its copies where there is room".to_owned(), |time| {
+        format!("repair waits for it for another {}", span(time))
+    });
+    (
+        format!("the host {host} is down, with {}{members}; {repair}", count(*disks, "disk", "disks")),
+        advise("start it or its service, and stop no other host; if it will not return, see how to remove it")
+            .run("nodes remove --help"),
+    )
+}
+
+fn rough_time(time_ms: u64) -> String {
+    match time_ms / 60_000 {
+        minutes @ ..120 => count(minutes, "minute", "minutes"),
+        minutes => count(minutes / 60, "hour", "hours"),
+    }
+}
+
+/// Returns advice on freeing space on storage nodes. Its command only lists, because advice never destroys data.
+fn free_space(summary: &ClusterSummary) -> Remedy {
+    let add = "add a disk with `dfs-cli disks add`";
+    let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
+        (bytes @ 1.., Some(wait)) => format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes)),
+        (0, _) | (_, None) => String::new(),
+    };
+    match summary.restorable_bytes {
+        bytes if *summary.snapshot_bytes > bytes => {
+            let kept = ByteCount(*summary.snapshot_bytes);
+            advise(format!("{pending}{add}, or delete snapshots, which keep {kept}; list them")).run("snapshot list")
+        }
+        0 => advise(format!("{pending}{add}, or delete files and `dfs-cli purge` them; see what uses the space"))
+            .run("du"),
+        bytes => {
+            let deleted = ByteCount(bytes);
+            advise(format!("{pending}{add}, or `dfs-cli purge` deleted files, which take {deleted}; list them"))
+                .run("list --deleted")
+        }
+    }
+}
+
+fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
+    if *reason == Refusal::MetadataFull {
+        advise(
+            "make room on the disks of the metadata nodes, and start those that are down; reads and deletes still work",
+        )
+    } else if matches!(reason, Refusal::QuotaExceeded(_)) {
+        advise("raise the quota of the root, or delete files; list the quotas").run("quota")
+    } else if matches!(reason, Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) {
+        free_space(summary)
+    } else {
+        advise("start the storage nodes that are down, or add nodes; see their state").run("nodes")
+    }
+}
+
+fn stuck_drain(summary: &ClusterSummary) -> Remedy {
+    if summary.has(ProblemKind::StorageDisksFull) {
+        return free_space(summary);
+    }
+    advise("start the storage nodes that are down, add one, or cancel the drain; see their state").run("nodes")
+}
+
+fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
+    let [metadata, storage] = [metadata_nodes, storage_hosts].map(|present| MACHINES_MIN.saturating_sub(present));
+    let lacking = [
+        (metadata > 0).then(|| count(metadata, "more metadata node", "more metadata nodes")),
+        (storage > 0).then(|| count(storage, "more machine with disks", "more machines with disks")),
+    ];
+    let lacking = lacking.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let (role, uses) = if metadata > 0 { ("metadata", metadata) } else { ("storage", storage) };
+    (
+        format!("to work without any one machine, the cluster needs {lacking}"),
+        advise("run `dfs-cli join INVITATION --data DIR` on each new machine; make the invitation")
+            .run(format!("invite {role} --uses {uses}")),
+    )
+}
+
+/// Returns what helps the chunks with too few copies. The reason for which most of them are stuck decides.
+fn missing_copies(summary: &ClusterSummary) -> Remedy {
+    let is_lost = |reason| matches!(reason, WaitReason::NoCopyLeft | WaitReason::LastCopyBad);
+    let stuck = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
+    let reason = stuck.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
+    let is_all_up = summary.storage_alive == summary.storage_nodes;
+    let needs_space = reason.map_or(summary.repair.copies_under_way == 0, |reason| reason != WaitReason::NoSource);
+    if summary.has(ProblemKind::StorageDisksFull) && is_all_up && needs_space {
+        let remedy = free_space(summary);
+        return Remedy { advice: format!("disks are full, and repair needs room: {}", remedy.advice), ..remedy };
+    }
+    let advice = match reason {
+        None => "wait for repair, and stop no other node".to_owned(),
+        Some(WaitReason::Maintenance) => "start the node that is in maintenance, or end its maintenance".to_owned(),
+        Some(WaitReason::HostAway) => "repair waits for a host that is expected back; stop no other host".to_owned(),
+        Some(reason @ WaitReason::NoSource) => format!("{reason}: start them"),
+        Some(reason) => format!("{reason}: start the storage nodes that are down, or add one"),
+    };
+    advise(advice + "; list the files").run("fsck")
+}
+
+fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
+    let names = metadata_names(&summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>());
+    let message =
+        format!("{} not replicating or not voting: {names}", count(nodes, "metadata node is", "metadata nodes are"));
+    let remedy = match summary.degraded_members().find(|node| !node.responds()) {
+        Some(node) => {
+            advise(format!("start {}, and stop no other metadata node", NodeName::metadata(node.address.node)))
+        }
+        None => advise("stop no other metadata node until all have caught up; see their progress").run("nodes"),
+    };
+    (message, remedy)
+}
+
+fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
+    match fault {
+        MemberFault::DiskHangs => (
+            format!("{node} cannot store log entries: its disk hangs"),
+            advise("check or replace its disk, and stop no other metadata node"),
+        ),
+        MemberFault::Stalled => (format!("{node} responds, but stores no log entries"), advise("read its log")),
+        MemberFault::HasLostEntries => (
+            format!("{node} has committed changes that the leader lacks, and may have their only copy"),
+            advise("keep its data directory, and recover the metadata").run(RECOVER),
+        ),
+        MemberFault::RunsTwice(address) => {
+            (format!("{node} runs twice"), advise(format!("stop the process at {address}, which has no vote")))
+        }
+    }
+}
+
+/// Names the degraded storage nodes. The advice is for the first, which is the worst.
+fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
+    let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
+    let name = |node: &UnhealthyNode| summary.label(node.address.node);
+    let state = |node: &UnhealthyNode| match node.health {
+        Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
+        Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
+        _ if node.unreachable.is_some() => ("is unreachable for other nodes", "check its network and firewall"),
+        _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
+    };
+    let message = list(nodes.iter().map(|node| format!("{} {}", name(node), state(node).0)).collect());
+    let more = if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
+    let remedy = match nodes[..] {
+        [] => advise("see the state of all nodes").run("nodes"),
+        [node] => advise(format!("{}; see the details", state(node).1)).run(format!("why {}", argument(name(node)))),
+        [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), state(node).1)).run("nodes"),
+    };
+    (message + more, remedy)
+}
+
+fn storage_names(nodes: &[NodeId], summary: &ClusterSummary) -> String {
+    list(nodes.iter().map(|node| summary.label(*node)).collect())
+}
+
+fn metadata_names(nodes: &[NodeId]) -> String {
+    list(nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect())
+}
+
+fn member_names(summary: &ClusterSummary, is_listed: fn(&MetadataNodeInfo) -> bool) -> String {
+    let nodes = summary.metadata_troubled.iter().filter(|node| is_listed(node));
+    list(nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect())
+}
+
+fn list(mut items: Vec<String>) -> String {
+    if items.len() > NAMED_NODES_MAX {
+        let more = items.split_off(NAMED_NODES_MAX).len();
+        items.push(format!("and {more} more"));
+    }
+    items.join(", ")
+}

@@ -1,0 +1,163 @@
+//! An error as a person reads it: what went wrong, and what to do.
+//!
+//! The operations of this library return a [`ClientError`](crate::ClientError), which programs match on. Tools that combine them
+//! with work on local files and processes end with a [`Failure`], which is only shown, or sorted by its kind.
+
+mod advice;
+mod mirror;
+
+pub use advice::{NEW_INVITATION, SET_CLOCK, no_such_node, of_directory, of_upload, where_to_look};
+
+use std::fmt::{self, Display};
+use std::io;
+use std::path::Path;
+
+/// The class of a [`Failure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum FailureKind {
+    /// Nobody reads the output any more. The work ends, but nothing is wrong.
+    OutputClosed,
+    /// No other kind fits.
+    Other,
+    /// An argument or a setting is invalid. Nothing was done.
+    Usage,
+    /// The requested file, node or cluster does not exist.
+    NotFound,
+    /// The name or path to create already exists.
+    AlreadyExists,
+    /// The cluster cannot be reached, or cannot respond now. Retrying later may help.
+    Unavailable,
+    /// The request cannot be fulfilled: too few nodes, too many copies, or a byte range outside the file.
+    Refused,
+    /// The contents of a file in the cluster cannot be read, or are damaged.
+    Integrity,
+    /// A local file cannot be read or written.
+    LocalFile,
+    /// A local file changed while it was being uploaded.
+    SourceChanged,
+    /// The cluster works, but lacks some of its nodes or copies.
+    Incomplete,
+    /// The user lacks a right, or the role of the certificate does not allow the request.
+    Denied,
+    /// A quota is full.
+    QuotaExceeded,
+    /// The user has interrupted the work.
+    Interrupted,
+}
+
+/// An error with a message and optional advice. Its `Display` form is the message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Its class.
+    pub kind: FailureKind,
+    /// Error message for the user, on one line. Empty if nothing is to be printed.
+    pub message: String,
+    /// Advice on how to fix the error, on one line.
+    pub hint: Option<String>,
+}
+
+impl Failure {
+    /// Creates a failure. The first line of `message` becomes the error message, and further lines become the advice.
+    pub fn new(kind: FailureKind, message: impl Display) -> Failure {
+        let text = message.to_string();
+        let (first, rest) = text.split_once('\n').unwrap_or((&text, ""));
+        let hint = Some(one_line(rest)).filter(|hint| !hint.is_empty());
+        Failure { kind, message: one_line(first), hint }
+    }
+
+    /// Sets the advice that is printed below the error message.
+    #[must_use]
+    pub fn hint(self, hint: impl Display) -> Failure {
+        Failure { hint: Some(one_line(&hint.to_string())), ..self }
+    }
+
+    /// The failure of a command that the user interrupted, such as with Ctrl-C.
+    #[must_use]
+    pub fn interrupted() -> Failure {
+        Failure::new(FailureKind::Interrupted, "interrupted")
+    }
+
+    /// A failure to use a local file or directory. `doing` is a verb for the failed action, such as `read`.
+    pub fn local_file(doing: &str, path: &Path, cause: &io::Error) -> Failure {
+        Failure::new(FailureKind::LocalFile, format_args!("cannot {doing} {}: {}", path.display(), plain(cause)))
+    }
+
+    /// A failure to write to standard output. If the reader has closed the pipe (`… | head`), it has no
+    /// message.
+    #[must_use]
+    pub fn output(cause: &io::Error) -> Failure {
+        if cause.kind() == io::ErrorKind::BrokenPipe {
+            return Failure { kind: FailureKind::OutputClosed, message: String::new(), hint: None };
+        }
+        Failure::new(FailureKind::LocalFile, format_args!("cannot write to standard output: {}", plain(cause)))
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// Formats an error of the operating system without the error number.
+pub fn plain(cause: &io::Error) -> String {
+    let text = cause.to_string();
+    match text.rfind(" (os error ") {
+        Some(end) => text[..end].to_lowercase(),
+        None => text,
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
+}
+
+/// Fails if the command stopped early, or could not change `failed` files. `done` says what was changed, and `change` is
+/// what should have happened to the others, such as `deleted`.
+///
+/// # Errors
+/// The command stopped early, or `failed` is not zero.
+pub fn check_complete(
+    done: &str,
+    change: &str,
+    failed: u64,
+    stopped: Option<crate::ClientError>,
+) -> Result<(), Failure> {
+    if let Some(error) = stopped {
+        let failure = Failure::from(error);
+        return Err(Failure { message: format!("{done}, then stopped: {}", failure.message), ..failure });
+    }
+    if failed > 0 {
+        let message = format!("{done}; {failed} could not be {change}");
+        return Err(Failure::new(FailureKind::Other, message).hint("run the same command again to retry"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_two_lines_at_most() {
+        let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
+        assert_eq!((failure.message.as_str(), failure.hint.as_deref()), ("no such file: a", Some("look; here")));
+        let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
+        assert_eq!(
+            (failure.message.as_str(), failure.hint.as_deref()),
+            ("no such file: a", Some("see `list`; or ask"))
+        );
+        let cause = io::Error::from_raw_os_error(2);
+        let failure = Failure::local_file("read", Path::new("/x"), &cause);
+        assert_eq!(failure.to_string(), "cannot read /x: no such file or directory");
+        assert_eq!(failure.kind, FailureKind::LocalFile);
+    }
+
+    #[test]
+    fn a_reader_that_goes_away_is_no_failure() {
+        let failure = Failure::output(&io::ErrorKind::BrokenPipe.into());
+        assert_eq!((failure.kind, failure.to_string().as_str()), (FailureKind::OutputClosed, ""));
+    }
+}

@@ -1,0 +1,56 @@
+//! Converts the errors of mirrors into failures, with advice for the user of `dfs-cli`.
+
+use crate::admin::mirror::MirrorError;
+use crate::files::error::{ClientError, ErrorKind};
+use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::MirrorRefusal;
+
+const RESYNC: &str = "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
+const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and `dfs-cli mirror add` here with its invitation";
+
+impl From<MirrorError> for Failure {
+    fn from(error: MirrorError) -> Failure {
+        let message = error.to_string();
+        let refused = |hint: &str| Failure::new(FailureKind::Refused, &message).hint(hint);
+        match error {
+            MirrorError::Local(error) if error.kind() == ErrorKind::Quota => {
+                Failure::from(error).hint("raise the limit with `dfs-cli quota`, or delete files at the source")
+            }
+            MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => refused(
+                "shorten the name at the source, or move the target to a shorter one; if the name has only been moved, run `dfs-cli mirror resync DIRECTORY`",
+            ),
+            MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
+            MirrorError::Local(error) => error.into(),
+            MirrorError::Failed(failure) => failure,
+            MirrorError::Name { cause, .. } => Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) },
+            MirrorError::Source(error) => {
+                let hint = match (&error, error.kind()) {
+                    (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
+                        "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
+                    }
+                    (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
+                        "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` there"
+                    }
+                    (ClientError::Refused(Refusal::Mirror(_)), _)
+                    | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
+                    (_, ErrorKind::Unavailable) => {
+                        "check the source, and that UDP reaches all its nodes; if it is lost for good, see `dfs-cli mirror promote --help`"
+                    }
+                    _ => "see `dfs-cli status` at the source",
+                };
+                Failure { message, ..Failure::from(error).hint(hint) }
+            }
+            MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
+            MirrorError::OtherSource => refused(
+                "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY --from INVITATION`",
+            ),
+            MirrorError::NotDemoted => {
+                refused("run `dfs-cli mirror demote` there first; if it is lost for good, use --force")
+            }
+            MirrorError::HasVersions => refused("use --current-only to copy only the current objects"),
+            MirrorError::OrdinaryUser(_) => refused("choose a new name for the other site"),
+            MirrorError::Diverged(_) => Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into())),
+        }
+    }
+}

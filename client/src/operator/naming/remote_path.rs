@@ -1,0 +1,278 @@
+//! Files and directories in a cluster, as users write them.
+//!
+//! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`, an argument may begin
+//! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
+//! must not begin like that of a cluster.
+
+use crate::files::client::Client;
+use crate::files::error::ClientError;
+use crate::operator::failure::{Failure, FailureKind, where_to_look};
+use crate::operator::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
+use dfs_core::id::InodeId;
+use dfs_core::name::InvalidName;
+use dfs_core::name::{FileName, NameBytes};
+use dfs_core::wire::metadata::FileTarget;
+use dfs_core::wire::metadata::ListEntry;
+use dfs_core::wire::metadata::ReferenceNames;
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+
+/// A file or directory in a cluster, as the user has written it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemotePath {
+    /// Absent for the cluster that the command uses anyway.
+    pub cluster: Option<ClusterName>,
+    /// Absent for the root.
+    pub name: Option<FileName>,
+    has_slash: bool,
+    /// True if neither `dfs:` nor `CLUSTER:` nor an option says that this is a name in a cluster.
+    is_bare: bool,
+}
+
+/// The names in a cluster that a command works on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// The file with exactly this name.
+    File(FileName),
+    /// All names that begin with this text. If it ends with a slash, that is a directory with everything below it.
+    Prefix(NameBytes),
+}
+
+/// Splits `dfs:` or `CLUSTER:` off an argument that begins with one of them. The cluster is absent for `dfs:`.
+pub fn split_cluster(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Option<(Option<ClusterName>, &[u8])> {
+    let colon = text.iter().position(|byte| *byte == b':')?;
+    let (cluster, rest) = (str::from_utf8(&text[..colon]).ok()?, &text[colon + 1..]);
+    let cluster = if cluster == CURRENT_CLUSTER { None } else { Some(cluster.parse().ok().filter(exists)?) };
+    Some((cluster, rest.strip_prefix(b"//").or(rest.strip_prefix(b"/")).unwrap_or(rest)))
+}
+
+impl RemotePath {
+    /// Parses a path. `exists` says whether a cluster with a given name is known.
+    pub fn parse(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Result<RemotePath, InvalidName> {
+        let split = split_cluster(text, exists);
+        let is_bare = split.is_none();
+        let (cluster, text) = split.unwrap_or((None, text));
+        let name = match NameBytes::from(text).without_slash() {
+            b"" | b"." => None,
+            name => Some(FileName::new(name)?),
+        };
+        Ok(RemotePath { cluster, name, has_slash: text.ends_with(b"/") && text != b"./", is_bare })
+    }
+
+    /// Parses an argument whose position decides whether it is local or in the cluster.
+    pub fn from_argument(text: &OsStr) -> Result<RemotePath, Failure> {
+        RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()).map_err(|error| {
+            let text = NameBytes::from(text);
+            Failure::new(FailureKind::Usage, format_args!("{text:?} is not a valid name in the cluster: {error}"))
+        })
+    }
+
+    /// Returns the positional arguments together with the value of `--name`.
+    pub fn all(paths: &[RemotePath], name: Option<&FileName>) -> Vec<RemotePath> {
+        paths.iter().cloned().chain(name.cloned().map(RemotePath::from)).collect()
+    }
+
+    /// True if this is written without `dfs:` or `CLUSTER:`.
+    pub fn is_bare(&self) -> bool {
+        self.is_bare
+    }
+
+    /// True for `.`, which is the root here, but looks like a local path.
+    pub fn is_current_directory(&self) -> bool {
+        self.is_bare && self.name.is_none() && !self.has_slash
+    }
+
+    /// Checks a name that a command may create. Fails if it begins like that of a cluster: `prdo:x` is a typing error.
+    pub fn check_new(&self) -> Result<(), Failure> {
+        let bare = self.name.as_ref().filter(|_| self.is_bare);
+        match bare.and_then(|name| split_cluster(name.as_bytes(), |_| true)) {
+            Some((Some(cluster), _)) => {
+                Err(Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {cluster}")).hint(
+                    format_args!("see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}"),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// True if only a directory can be meant.
+    pub fn is_directory(&self) -> bool {
+        self.has_slash || self.name.is_none()
+    }
+
+    /// Returns the name, unless only a directory can be meant.
+    pub fn file(&self) -> Option<&FileName> {
+        self.name.as_ref().filter(|_| !self.has_slash)
+    }
+
+    /// Returns the name. Fails for the root.
+    pub fn below_root(&self) -> Result<&FileName, Failure> {
+        self.name.as_ref().ok_or_else(|| {
+            Failure::new(FailureKind::Usage, "this command does not take the root, or an empty name")
+                .hint("name a file or directory; `dfs-cli ls` shows them")
+        })
+    }
+
+    /// Returns the file or directory for a request. It can be the root.
+    pub fn target(&self) -> FileTarget {
+        self.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)
+    }
+
+    /// Returns the text with which all names below this directory begin.
+    pub fn prefix(&self) -> NameBytes {
+        self.name.as_ref().map(FileName::prefix).unwrap_or_default()
+    }
+
+    /// Returns the name of an entry of this directory.
+    pub fn join(&self, base: &[u8]) -> Result<FileName, Failure> {
+        let name = NameBytes::concat(&[&self.prefix()[..], base]);
+        FileName::new(&name)
+            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}")))
+    }
+
+    /// Returns the file with this name, if a file can be meant, and then the directory.
+    pub fn selections(&self) -> Vec<Selection> {
+        self.file().cloned().map(Selection::File).into_iter().chain([Selection::Prefix(self.prefix())]).collect()
+    }
+
+    /// Looks up whether this is a file or a directory now. Fails if it is neither.
+    pub async fn select(&self, client: &Client) -> Result<Selection, Failure> {
+        let Some(name) = &self.name else { return Ok(Selection::Prefix(self.prefix())) };
+        match client.tree().find(name.clone()).await? {
+            Some(ListEntry::Directory(_)) => Ok(Selection::Prefix(self.prefix())),
+            Some(ListEntry::File(_)) if !self.has_slash => Ok(Selection::File(name.clone())),
+            _ => Err(self.not_found()),
+        }
+    }
+
+    /// True if this is written as a directory, or is one now.
+    pub async fn means_directory(&self, client: &Client) -> Result<bool, ClientError> {
+        let Some(name) = self.file() else { return Ok(true) };
+        Ok(matches!(client.tree().find(name.clone()).await?, Some(ListEntry::Directory(_))))
+    }
+
+    /// Returns the failure for this path if it does not exist.
+    pub fn not_found(&self) -> Failure {
+        let what = if self.has_slash { "directory" } else { "file or directory" };
+        Failure::new(FailureKind::NotFound, format_args!("no such {what}: {self}")).hint(where_to_look(&self.prefix()))
+    }
+
+    /// Does something with a file. If this is a directory instead, the failure says so and has the advice `hint`.
+    pub async fn with_file<T>(
+        &self,
+        client: &Client,
+        hint: &str,
+        action: impl AsyncFnOnce(FileName) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        let missing = match self.file() {
+            Some(name) => match action(name.clone()).await {
+                Err(error @ ClientError::NotFound { .. }) => Failure::from(error),
+                outcome => return Ok(outcome?),
+            },
+            None => self.not_found(),
+        };
+        match self.select(client).await {
+            Ok(Selection::Prefix(_)) => {
+                Err(Failure::new(FailureKind::NotFound, format_args!("{self} is a directory, not a file")).hint(hint))
+            }
+            _ => Err(missing),
+        }
+    }
+}
+
+impl From<FileName> for RemotePath {
+    fn from(name: FileName) -> RemotePath {
+        RemotePath { cluster: None, name: Some(name), has_slash: false, is_bare: false }
+    }
+}
+
+impl fmt::Display for RemotePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name.iter().try_for_each(|name| write!(f, "{name}"))?;
+        f.write_str(if self.is_directory() { "/" } else { "" })
+    }
+}
+
+impl Selection {
+    /// Describes selections, such as `named a or below a/`.
+    #[must_use]
+    pub fn describe(selections: &[Selection]) -> String {
+        let place = |selection: &Selection| match selection {
+            Selection::File(name) => format!("named {name}"),
+            Selection::Prefix(prefix) if prefix.is_empty() => "in the whole cluster".to_owned(),
+            Selection::Prefix(directory) => format!("below {directory}"),
+        };
+        selections.iter().map(place).collect::<Vec<_>>().join(" or ")
+    }
+
+    /// Returns the text with which the selected names begin.
+    pub fn text(&self) -> NameBytes {
+        match self {
+            Selection::File(name) => name.into(),
+            Selection::Prefix(prefix) => prefix.clone(),
+        }
+    }
+
+    /// Returns true if one file is selected.
+    pub fn is_file(&self) -> bool {
+        matches!(self, Selection::File(_))
+    }
+}
+
+impl RemotePath {
+    /// Returns the file or directory that this path names, if it has only references other than files.
+    pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
+        for selection in self.selections() {
+            let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
+            if client.tree().references(names).next().await?.is_some() {
+                return Ok(Some(selection));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses an argument of a user whose only cluster is `prod`.
+    fn path(text: &str) -> RemotePath {
+        RemotePath::parse(text.as_bytes(), |name| name.to_string() == "prod").unwrap()
+    }
+
+    #[test]
+    fn only_dfs_and_known_clusters_are_split_off_at_a_colon() {
+        for (text, has_cluster, shown) in [
+            ("a/b", false, "a/b"),
+            ("a//", false, "a/"),
+            ("dfs:a", false, "a"),
+            ("dfs:/a/", false, "a/"),
+            ("dfs://a", false, "a"),
+            ("prod:a:b", true, "a:b"),
+            ("prod:", true, "/"),
+            ("10:30.log", false, "10:30.log"),
+            ("/", false, "/"),
+            (".", false, "/"),
+        ] {
+            assert_eq!((path(text).cluster.is_some(), path(text).to_string().as_str()), (has_cluster, shown), "{text}");
+        }
+        for wrong in ["/etc", "..", "a/../b", "a//b", "dfs:.."] {
+            assert!(RemotePath::parse(wrong.as_bytes(), |_| false).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_new_name_does_not_begin_like_a_cluster() {
+        assert!(["a", "a/b:c", "a.b:c", "dfs:prdo:x", "prod:a:b"].iter().all(|text| path(text).check_new().is_ok()));
+        assert!(["prdo:x", "prdo:", "prdo:a/"].iter().all(|text| path(text).check_new().is_err()));
+    }
+
+    #[test]
+    fn a_name_does_not_select_names_that_only_begin_like_it() {
+        let (file, directory) = (Selection::File("a".parse().unwrap()), Selection::Prefix("a/".into()));
+        assert_eq!(path("a").selections(), [file, directory.clone()]);
+        assert_eq!(path("a/").selections(), [directory]);
+    }
+}

@@ -1,0 +1,37 @@
+//! Buckets.
+
+use crate::operator::report::rfc3339;
+use dfs_core::wire::metadata::{BucketInfo, Versioning};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// A bucket.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketReport {
+    /// The name of the bucket and of its directory.
+    pub name: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// When it was created or adopted, as in RFC 3339.
+    pub created: String,
+    /// `off`, `enabled` or `suspended`.
+    pub versioning: &'static str,
+    /// True if its objects can have a retention or a legal hold.
+    pub object_lock: bool,
+}
+
+impl From<&BucketInfo> for BucketReport {
+    fn from(bucket: &BucketInfo) -> BucketReport {
+        BucketReport {
+            name: bucket.name.to_string(),
+            owner: bucket.owner.clone(),
+            created: rfc3339(bucket.created),
+            versioning: match bucket.versioning {
+                Versioning::Off => "off",
+                Versioning::Enabled => "enabled",
+                Versioning::Suspended => "suspended",
+            },
+            object_lock: bucket.locking.is_some(),
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! One node in detail: what the metadata leader knows about the node, and what the node reports about itself.
+
+use super::words::{ago, or_unknown};
+use crate::admin::cluster::{ClusterNodes, NodeReport};
+use crate::files::client::Client;
+use crate::operator::failure::Failure;
+use crate::operator::report::moment::{span, span_ms};
+use crate::operator::report::{NodeDetailReport, words};
+use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::slowness::SlowPeer;
+use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::{MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
+
+/// What the leader knows about a node, and what the node says itself.
+pub struct NodeDetail {
+    known: Known,
+    report: NodeReport,
+}
+
+/// What the metadata leader knows about a node.
+enum Known {
+    Metadata(MetadataNodeInfo),
+    Storage(Box<StorageNodeInfo>, NodeHealthHistory),
+}
+
+impl NodeDetail {
+    /// Requests the details of a node from the metadata leader and from the node itself.
+    pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<NodeDetail, Failure> {
+        let unknown = || crate::operator::failure::no_such_node(name);
+        if name.role == Role::Gateway {
+            return Err(unknown().hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
+        }
+        let (known, address) = if name.role == Role::Metadata {
+            let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
+            (Known::Metadata(node.clone()), node.address.address)
+        } else {
+            let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
+            (Known::Storage(Box::new(node.clone()), client.admin().node_history(name.id).await?), node.address.address)
+        };
+        Ok(NodeDetail { known, report: client.admin().node_report(name, address).await })
+    }
+
+    /// Returns the details for people, each with its label.
+    pub fn lines(&self) -> Vec<(&'static str, String)> {
+        let mut values = vec![("node", format!("{} at {}", self.report.name, self.report.address))];
+        match &self.known {
+            Known::Metadata(node) => {
+                values.push(("state", format!("{} in term {}", words::member_role(node), node.term)));
+                values.push(("log index", or_unknown(node.matched)));
+                if !node.leads {
+                    values.push(("contact", ago(node.silent_ms)));
+                }
+            }
+            Known::Storage(node, past) => values.extend(storage_values(node, past)),
+        }
+        values.extend(process_values(&self.report));
+        values
+    }
+
+    /// Returns the form for programs.
+    pub fn report(&self) -> NodeDetailReport {
+        match &self.known {
+            Known::Metadata(node) => {
+                let build = self.report.description.as_ref().ok().map(|description| description.build);
+                NodeDetailReport::metadata(node, build, self.report.process())
+            }
+            Known::Storage(node, past) => NodeDetailReport::storage(node, past, self.report.process()),
+        }
+    }
+}
+
+fn storage_values(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Vec<(&'static str, String)> {
+    let mut values = vec![
+        ("state", format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms))),
+        ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
+    ];
+    values.extend(node.disk.iter().map(|it| ("disk", format!("{it} {}", it.disk.device).trim_end().to_owned())));
+    match node.load {
+        None => values.push(("space", "unknown: no heartbeat since the leader was elected".to_owned())),
+        Some(load) => {
+            let (free, capacity) = (ByteCount(load.available_bytes), ByteCount(load.capacity_bytes));
+            let (used, chunks) = (ByteCount(load.chunk_bytes), count(load.chunk_count, "chunk", "chunks"));
+            values.push(("space", format!("{free} free of {capacity}; {used} used by {chunks}")));
+            if load.unknown_chunks > 0 {
+                let unknown = count(load.unknown_chunks, "chunk", "chunks");
+                values.push(("unknown", format!("{unknown} from before a recovery of the metadata; kept")));
+            }
+            let pending = count(load.pending_copies, "copy", "copies");
+            values.push(("transfers", format!("{} writes, {} reads, {pending} pending", load.writes, load.reads)));
+        }
+    }
+    let slow = node.slow_for.iter().map(|(by, SlowPeer { times, usual, .. }): &(NodeId, SlowPeer)| {
+        let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
+        let trip = format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
+        format!("for {}: {copy}, {trip}", NodeName::storage(*by))
+    });
+    let history = past.changes.iter().rev().map(|change| {
+        format!("{} ago: {} to {}: {}", span(past.now.since(change.at)), change.from, change.to, change.cause)
+    });
+    for (label, lines) in [("slow", slow.collect::<Vec<_>>()), ("history", history.collect())] {
+        if !lines.is_empty() {
+            values.push((label, lines.join("\n")));
+        }
+    }
+    values
+}
+
+fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
+    let process = match &report.description {
+        Ok(process) => process,
+        Err(cause) => return vec![("process", cause.clone())],
+    };
+    let ready = if process.ready { "ready" } else { "not ready" };
+    let usage = process.process.map_or("?".to_owned(), |usage| {
+        let (memory, peak) = (ByteCount(usage.resident_bytes), ByteCount(usage.resident_peak_bytes));
+        format!("{} CPU time, {memory} memory (peak: {peak})", span_ms(usage.cpu_ms))
+    });
+    let actors = process.actors.iter().map(|actor| {
+        let restarts = count(actor.restarts, "restart", "restarts");
+        let failure = words::last_failure(actor).map_or_else(String::new, |failure| format!("; last {failure}"));
+        format!("{} {}, {restarts}{failure}", actor.name, words::actor_state(actor))
+    });
+    vec![
+        ("process", format!("{ready}, up for {}, version {}", span_ms(process.uptime_ms), process.build)),
+        ("usage", usage),
+        ("metrics", process.metrics.map_or("off".to_owned(), |address| format!("http://{address}/metrics"))),
+        ("actors", actors.collect::<Vec<_>>().join("\n")),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::{metadata_node, no_report, report, storage_node};
+    use dfs_core::id::Incarnation;
+    use dfs_core::liveness::{HealthCause, HealthChange};
+    use dfs_core::slowness::PeerTimes;
+    use dfs_core::time::ClusterTime;
+    use dfs_core::wire::metadata::Health;
+
+    fn text(detail: &NodeDetail) -> String {
+        detail
+            .lines()
+            .iter()
+            .map(|(label, text)| format!("{label:11}{}\n", text.replace('\n', "\n           ")))
+            .collect()
+    }
+
+    #[test]
+    fn a_node_that_is_gone_is_shown_with_the_evidence_and_nothing_invented() {
+        let change = |at, from, to, cause| HealthChange { at: ClusterTime(at), from, to, cause };
+        let changes = vec![
+            change(1_000, Health::Unknown, Health::Alive, HealthCause::Heartbeat { incarnation: Incarnation(4) }),
+            change(60_000, Health::Suspect, Health::Dead, HealthCause::Silence { silent_ms: 30_000 }),
+        ];
+        let times = PeerTimes { copy_ms: 420, round_trip_ms: 1 };
+        let usual = PeerTimes { copy_ms: 9, round_trip_ms: 1 };
+        let slow_for = vec![(NodeId(5), SlowPeer { node: NodeId(2), times, usual })];
+        let node = StorageNodeInfo { health: Health::Dead, silent_ms: Some(61_000), slow_for, ..storage_node(2) };
+        let known = Known::Storage(Box::new(node), NodeHealthHistory { now: ClusterTime(91_000), changes });
+        let detail = NodeDetail { known, report: no_report("storage-2") };
+        let screen = text(&detail);
+        for lines in [
+            "state      dead; last heartbeat 1 min 1 s ago\n",
+            "space      unknown: no heartbeat since the leader was elected\n",
+            "slow       for storage-5: 420 ms per copy (usual: 9 ms), 1 ms round trip (usual: 1 ms)\n",
+            "history    31.0 s ago: suspect to dead: no heartbeat for 30000 ms\n           1 min 30 s ago: unknown to alive: ",
+            "process    no response\n",
+        ] {
+            assert!(screen.contains(lines), "{lines} is not in\n{screen}");
+        }
+        let NodeDetailReport::Storage(json) = detail.report() else { panic!("it is a storage node") };
+        assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
+        let known = Known::Metadata(metadata_node(1, true, None));
+        let leader = NodeDetail { known, report: report("metadata-1") };
+        assert!(text(&leader).contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
+    }
+}

@@ -1,0 +1,120 @@
+//! Formats and parses times and durations. Times are in UTC.
+
+use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::report::{parse_utc, rfc3339};
+use dfs_core::time::{FileTime, WallTime};
+use dfs_core::unit::{InvalidTime, Milliseconds};
+use std::time::Duration;
+
+/// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
+pub fn utc(time: impl Into<FileTime>) -> String {
+    let text = rfc3339(time);
+    text.split_at_checked(19).map_or_else(String::new, |(seconds, _)| seconds.replace('T', " "))
+}
+
+/// Formats a duration in a suitable unit: `850 ms`, `12.3 s`, `4 min 10 s`, `2 h 5 min`, `3 d 4 h`.
+pub fn span(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    match seconds {
+        0 => format!("{} ms", duration.as_millis()),
+        1..=59 => format!("{}.{} s", seconds, duration.subsec_millis() / 100),
+        60..=3599 => format!("{} min {} s", seconds / 60, seconds % 60),
+        3600..=86_399 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// Formats a duration that is given in milliseconds, such as `12.3 s`.
+pub fn span_ms(milliseconds: u64) -> String {
+    span(Duration::from_millis(milliseconds))
+}
+
+/// Parses a duration of at least one millisecond, such as `500ms`, `30s` or `2min`.
+pub fn parse_span(text: &str) -> Result<Duration, InvalidSpan> {
+    match text.parse()? {
+        Milliseconds(0) => Err(InvalidSpan::Zero),
+        Milliseconds(milliseconds) => Ok(Duration::from_millis(milliseconds)),
+    }
+}
+
+/// Why a text is not a valid duration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidSpan {
+    /// It is no duration.
+    #[error(transparent)]
+    Time(#[from] InvalidTime),
+    /// It is zero.
+    #[error("it must be at least 1ms")]
+    Zero,
+}
+
+/// Returns how long a certificate remains valid. Zero if it has expired.
+pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
+    Duration::from_millis(not_after.0.saturating_sub(now.0))
+}
+
+/// A time that an operator gives.
+#[derive(Clone, Copy, Debug)]
+pub enum Moment {
+    /// A point in time.
+    At(WallTime),
+    /// A time before now.
+    Ago(Duration),
+}
+
+/// Parses a time in UTC or an age.
+///
+/// # Errors
+/// The text is neither.
+pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
+    let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
+    moment.ok_or("give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h")
+}
+
+impl Moment {
+    /// Returns how long before `now` this is.
+    ///
+    /// # Errors
+    /// It is later. The hint names `option`, which has given it.
+    pub fn age(self, now: WallTime, option: &str) -> Result<Duration, Failure> {
+        match self {
+            Moment::Ago(age) => Ok(age),
+            Moment::At(time) if time <= now => Ok(Duration::from_millis(now.0 - time.0)),
+            Moment::At(time) => {
+                Err(Failure::new(FailureKind::Usage, format_args!("{} UTC is in the future", utc(time)))
+                    .hint(format_args!("give {option} in UTC; it is {} there", utc(now))))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::time::WallTime;
+
+    #[test]
+    fn times_are_shown_in_utc() {
+        let time = WallTime(1_795_336_565_123);
+        assert_eq!(utc(time), "2026-11-22 08:36:05");
+        assert_eq!(rfc3339(time), "2026-11-22T08:36:05.123Z");
+        assert_eq!(rfc3339(FileTime(-157_766_399_999_999_999)), "1965-01-01T00:00:00.000000001Z");
+        assert_eq!(utc(WallTime(u64::MAX)), "2262-04-11 23:47:16", "the latest time");
+    }
+
+    #[test]
+    fn spans_are_shown_in_the_unit_that_fits() {
+        let shown = [850, 12_345, 250_000, 7_500_000, 273_600_000].map(span_ms);
+        assert_eq!(shown, ["850 ms", "12.3 s", "4 min 10 s", "2 h 5 min", "3 d 4 h"]);
+    }
+
+    #[test]
+    fn spans_are_read_with_their_unit() {
+        assert_eq!(parse_span("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_span("30 s"), Ok(Duration::from_secs(30)));
+        assert_eq!(parse_span("2min"), Ok(Duration::from_secs(120)));
+        for text in ["", "3", "s", "0s", "-1s", "1.5s", "3 sec", "99999999999999999999s"] {
+            assert!(parse_span(text).is_err(), "{text}");
+        }
+    }
+}

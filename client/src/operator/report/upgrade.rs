@@ -1,0 +1,53 @@
+//! The report about the builds in a cluster.
+
+use crate::admin::cluster::UpgradeStatus;
+use dfs_core::build::Build;
+use dfs_core::id::NodeName;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The format level of a cluster, and the builds of its nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct UpgradeReport {
+    /// The format level of the cluster.
+    pub level: u16,
+    /// The level that `upgrade finalize` would set. Null if no node supports a higher one.
+    pub next_level: Option<u16>,
+    /// The names of the nodes that are not known to support that level.
+    pub lacking: Vec<String>,
+    /// All nodes that are not removed.
+    pub nodes: Vec<NodeBuildReport>,
+}
+
+/// The build of a node. All fields but the name are null for a metadata node that does not respond.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NodeBuildReport {
+    /// The name of the node.
+    pub name: String,
+    /// The version of its program.
+    pub version: Option<String>,
+    /// The git commit of its program.
+    pub commit: Option<String>,
+    /// The lowest format level that it supports.
+    pub oldest_level: Option<u16>,
+    /// The highest format level that it supports.
+    pub newest_level: Option<u16>,
+}
+
+impl From<&UpgradeStatus> for UpgradeReport {
+    fn from(status: &UpgradeStatus) -> UpgradeReport {
+        let report = |(node, build): &(NodeName, Option<Build>)| NodeBuildReport {
+            name: node.to_string(),
+            version: build.map(|build| build.version.to_string()),
+            commit: build.and_then(|build| build.commit).map(|commit| commit.to_string()),
+            oldest_level: build.map(|build| build.levels.oldest.0),
+            newest_level: build.map(|build| build.levels.newest.0),
+        };
+        UpgradeReport {
+            level: status.level.0,
+            next_level: status.next_level().map(|level| level.0),
+            lacking: status.lacking().iter().map(NodeName::to_string).collect(),
+            nodes: status.nodes.iter().map(report).collect(),
+        }
+    }
+}

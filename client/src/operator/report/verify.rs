@@ -1,0 +1,146 @@
+//! The report about a verification of replicas.
+
+use super::ReferenceReport;
+use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
+use dfs_core::id::{InodeId, NodeName};
+use dfs_core::name::FileName;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// What a verification has found, in total and for each node and file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct VerifyReport {
+    /// Number of files that were verified.
+    pub files: u64,
+    /// Number of older versions, parts, held files, files in the trash or with displaced bytes, and open uploads that were
+    /// verified. Null if the metadata leader runs release 0.1.0, which cannot list them.
+    #[serde(rename = "other_keepers")]
+    pub other_references: Option<u64>,
+    /// Number of those that were skipped, because the caller may not read them.
+    #[serde(rename = "denied_keepers")]
+    pub denied_references: u64,
+    /// Number of files that others deleted meanwhile, and that can no longer be restored.
+    pub deleted_files: u64,
+    /// The total size of the files whose replicas were checked.
+    pub file_bytes: u64,
+    /// Number of chunks of these files.
+    pub chunks: u64,
+    /// Number of chunks without an intact replica.
+    pub lost_chunks: u64,
+    /// Number of further such chunks, whose references are given up.
+    pub given_up_chunks: u64,
+    /// Number of replicas that uploads or repair have yet to make, also in place of those that an earlier `verify` has
+    /// reported.
+    pub copies_to_make: u64,
+    /// The replicas on all nodes.
+    #[serde(flatten)]
+    pub replicas: CheckedReplicas,
+    /// The replicas on each storage node.
+    pub nodes: Vec<CheckedNode>,
+    /// The first 1000 files with damaged or missing replicas.
+    pub affected_files: Vec<AffectedFileReport>,
+    /// Number of other files with damaged or missing replicas.
+    pub affected_files_omitted: u64,
+    /// Why the verification ended early.
+    pub error: Option<String>,
+}
+
+impl VerifyReport {
+    /// Describes the results so far. `error` is the reason if the verification ended early.
+    #[must_use]
+    pub fn new(found: &VerificationReport, error: Option<&str>) -> VerifyReport {
+        let nodes = found.nodes.iter().map(|(node, counts)| CheckedNode {
+            name: NodeName::storage(*node).to_string(),
+            replicas: (*counts).into(),
+        });
+        VerifyReport {
+            files: found.files,
+            other_references: (!found.is_partial).then(|| found.others.values().sum()),
+            denied_references: found.denied,
+            given_up_chunks: found.given_up_chunks,
+            deleted_files: found.gone,
+            file_bytes: found.bytes,
+            chunks: found.chunks,
+            lost_chunks: found.lost_chunks,
+            copies_to_make: found.copies_to_make,
+            replicas: found.copies().into(),
+            nodes: nodes.collect(),
+            affected_files: found.affected.iter().map(AffectedFileReport::from).collect(),
+            affected_files_omitted: found.affected_files - found.affected.len() as u64,
+            error: error.map(str::to_owned),
+        }
+    }
+}
+
+/// How many replicas are in which state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct CheckedReplicas {
+    /// Number of replicas that were checked, including the damaged and missing ones.
+    pub copies: u64,
+    /// The total size of the intact replicas.
+    pub intact_bytes: u64,
+    /// Number of replicas that do not match their checksum, or that their disk cannot read.
+    pub damaged: u64,
+    /// Number of replicas that their node should have, but does not.
+    pub missing: u64,
+    /// Number of replicas whose node did not respond, or could not use its disk.
+    pub not_checked: u64,
+}
+
+impl From<CopyCounts> for CheckedReplicas {
+    fn from(counts: CopyCounts) -> CheckedReplicas {
+        CheckedReplicas {
+            copies: counts.checked(),
+            intact_bytes: counts.intact_bytes,
+            damaged: counts.damaged,
+            missing: counts.missing,
+            not_checked: counts.unchecked,
+        }
+    }
+}
+
+/// The replicas on one storage node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct CheckedNode {
+    /// The name of the node.
+    pub name: String,
+    /// Its replicas.
+    #[serde(flatten)]
+    pub replicas: CheckedReplicas,
+}
+
+/// A file with damaged or missing replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct AffectedFileReport {
+    /// The name of the file.
+    #[schemars(with = "String")]
+    pub name: FileName,
+    /// The inode number; null for an open upload.
+    #[schemars(with = "Option<u64>")]
+    pub id: Option<InodeId>,
+    /// What it is.
+    #[serde(flatten)]
+    pub reference: ReferenceReport,
+    /// Number of damaged replicas.
+    pub damaged: u64,
+    /// Number of replicas that their node does not have.
+    pub missing: u64,
+    /// Number of replicas that were not checked.
+    pub not_checked: u64,
+    /// Number of chunks without an intact replica.
+    pub lost_chunks: u64,
+}
+
+impl From<&AffectedFile> for AffectedFileReport {
+    fn from(file: &AffectedFile) -> AffectedFileReport {
+        AffectedFileReport {
+            name: file.name.clone(),
+            id: file.inode,
+            reference: file.role.into(),
+            damaged: file.problems.damaged,
+            missing: file.problems.missing,
+            not_checked: file.problems.unchecked,
+            lost_chunks: file.problems.lost_chunks,
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Short descriptions of nodes, chunks and files, which the command line and the dashboard share.
+
+use super::moment::{span, span_ms};
+use crate::admin::cluster::NodeReport;
+use dfs_core::host::HostDisk;
+use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::repair::RepairSummary;
+use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
+use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::GatewayInfo;
+use dfs_core::wire::metadata::StorageLoad;
+use dfs_core::wire::metadata::{
+    ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+};
+use rustix::fs::{major, minor};
+use std::time::Duration;
+
+/// Returns the chunks that an extent uses.
+pub fn chunk_range(extent: &Extent) -> ExplainChunks {
+    let index = |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
+    ExplainChunks { blob: extent.blob, first: index(extent.from), last: index(extent.from + extent.length - 1) }
+}
+
+/// Returns what to do about a chunk.
+pub fn next_for_chunk(told: &ChunkExplanation) -> &'static str {
+    match told.waits {
+        Some(why) => way_out(why),
+        None if told.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
+        None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
+        None => "nothing to do",
+    }
+}
+
+/// Says why a node has a copy of a chunk, or does not get one.
+pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
+    match verdict {
+        NodeVerdict::Verified => "has a copy, and has read it back",
+        NodeVerdict::Holds => "has a copy",
+        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
+        NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
+        NodeVerdict::Receives => "is getting a copy",
+        NodeVerdict::Free => "could take a copy",
+        NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
+        NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
+        NodeVerdict::NoSpace => "not chosen: its disk is full or has failed",
+        NodeVerdict::Unusable => "not chosen in this state",
+    }
+}
+
+/// Returns advice for a repair that waits for this reason.
+pub fn way_out(why: WaitReason) -> &'static str {
+    match why {
+        WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
+        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
+        WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
+        WaitReason::NoTarget => "start or add a storage node, or make room on one",
+        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
+            "start or add a host, or add a disk or make room on the one without a copy"
+        }
+        WaitReason::HostAway => "start that host; repair begins by itself after host_repair_delay_ms",
+        WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
+        WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
+            "wait, or raise the setting repair_share"
+        }
+        WaitReason::Listening | WaitReason::UploadUnderWay | WaitReason::LeftToPrimary | WaitReason::UnderWay => {
+            "wait; repair needs no help"
+        }
+    }
+}
+
+/// Describes the state of rebalancing.
+pub fn balance_progress(repair: &RepairSummary) -> String {
+    let BalanceSummary { state, moves, bytes } = repair.balance;
+    let left =
+        repair.balance_left.map(|left| format!("; about {} and {} left", ByteCount(left.bytes), span(left.time)));
+    let done = match moves {
+        0 => state.word().to_owned(),
+        _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
+    };
+    done + &left.unwrap_or_default()
+}
+
+/// Says where a storage node is, such as `east/h4:/mnt/disk1`.
+pub fn place(node: &StorageNodeInfo) -> String {
+    node.disk
+        .as_ref()
+        .map_or_else(|| node.location.to_string(), |it| format!("{}:{}", node.location, it.disk.directory))
+}
+
+/// Says that a disk has failed, how, and which device it is.
+pub fn disk_failure(named: &HostDisk) -> String {
+    let fault = named.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+    let device = if named.disk.device.is_empty() { String::new() } else { format!(" ({})", named.disk.device) };
+    format!("{named} has failed{fault}{device}")
+}
+
+/// Says whether a gateway runs.
+pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
+    match gateway.is_running {
+        None => "unknown",
+        Some(true) => "running",
+        Some(false) if gateway.is_excused => "in maintenance",
+        Some(false) => "down",
+    }
+}
+
+/// Quotes a text for the shell, if it needs that.
+pub fn argument(text: String) -> String {
+    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
+/// Returns the role of a metadata node in Raft, or its fault.
+pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
+    match node.fault {
+        _ if node.leads => "leader",
+        Some(fault) => fault.word(),
+        None if node.votes => "follower",
+        None => "catching up",
+    }
+}
+
+/// Describes the health and the mode of a storage node.
+pub fn storage_state(node: &StorageNodeInfo) -> String {
+    let read_only = match node.load {
+        _ if node.disk_fault().is_some() => ", disk failed",
+        Some(load) if load.disk_hangs => ", disk hangs",
+        Some(load) if load.refuses_chunks => ", read-only",
+        _ => "",
+    };
+    let slow = if node.unreachable.is_some() {
+        ", unreachable"
+    } else if node.slow {
+        ", slow"
+    } else {
+        ""
+    };
+    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
+    format!("{}{mode}{read_only}{slow}", node.health)
+}
+
+/// Names a type of file.
+pub fn type_text(file_type: FileType) -> String {
+    match file_type {
+        FileType::Regular => "regular file".to_owned(),
+        FileType::Symlink => "symbolic link".to_owned(),
+        FileType::Fifo => "named pipe".to_owned(),
+        FileType::Socket => "socket".to_owned(),
+        FileType::CharacterDevice(device) => format!("character device {}, {}", major(device), minor(device)),
+        FileType::BlockDevice(device) => format!("block device {}, {}", major(device), minor(device)),
+    }
+}
+
+/// Says whether an actor runs.
+pub fn actor_state(actor: &ActorInfo) -> &'static str {
+    if actor.running { "running" } else { "stopped" }
+}
+
+/// Describes when and why an actor (a restartable component of a node) last failed, such as `12.3 s ago: disk full`.
+/// Returns `None` if it has not failed.
+pub fn last_failure(actor: &ActorInfo) -> Option<String> {
+    let failure = actor.last_failure.as_ref()?;
+    Some(format!("{} ago: {}", span_ms(failure.ago_ms), failure.reason))
+}
+
+/// Describes what a metadata node says about itself.
+pub fn member_state(member: &NodeReport) -> String {
+    match &member.description {
+        Ok(description) => {
+            let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
+            let fault = description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
+        }
+        Err(_) => "no response".to_owned(),
+    }
+}
+
+/// Maximum number of nodes that a list names.
+const NAMES_MAX: usize = 4;
+
+/// Lists the first few nodes, and counts the others.
+pub fn names(nodes: &[NodeName]) -> String {
+    let listed = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
+    if nodes.len() > NAMES_MAX { format!("{listed} and {} more", nodes.len() - NAMES_MAX) } else { listed }
+}
+
+/// Formats the size, duration and rate of a finished transfer, such as `3 MiB in 850 ms (3.5 MiB/s)`.
+pub fn speed_summary(bytes: u64, took: Duration) -> String {
+    format!("{} in {} ({}/s)", ByteCount(bytes), span(took), ByteCount(per_second(bytes, took)))
+}
+
+/// Returns the rate of a transfer in bytes per second.
+pub fn per_second(bytes: u64, took: Duration) -> u64 {
+    u64::try_from(u128::from(bytes) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX)
+}
+
+/// Returns the part of a node's room for chunks that is used.
+pub fn fill(load: &StorageLoad) -> String {
+    format!(
+        "{:.1} %",
+        100.0 * load.chunk_bytes as f64 / load.chunk_bytes.saturating_add(load.available_bytes).max(1) as f64
+    )
+}
+
+/// Shows a value, or a question mark.
+pub fn or_unknown<T: ToString>(value: Option<T>) -> String {
+    value.map_or("?".to_owned(), |value| value.to_string())
+}
+
+/// Shows the time since a contact.
+pub fn ago(silent_ms: Option<u64>) -> String {
+    or_unknown(silent_ms.map(|ms| format!("{} ago", span_ms(ms))))
+}

@@ -1,0 +1,5 @@
+//! The results of checks and long jobs, in sentences.
+
+mod removal;
+mod restoration;
+mod verification;

@@ -1,0 +1,86 @@
+//! The messages of a deletion: the confirmation prompt and the result.
+
+use crate::files::removal::Removal;
+use crate::operator::failure::{Failure, FailureKind, check_complete};
+use crate::operator::naming::remote_path::Selection;
+use dfs_core::name::NameBytes;
+use dfs_core::unit::{ByteCount, count};
+
+impl Removal {
+    /// Asks whether to delete what was counted with these prefixes.
+    #[must_use]
+    pub fn question(&self, prefixes: &[NameBytes]) -> String {
+        let place = match prefixes {
+            [prefix] if !prefix.ends_with(b"/") => format!("whose names begin with {prefix:?}"),
+            directories => {
+                format!("in {}", directories.iter().map(NameBytes::to_string).collect::<Vec<_>>().join(", "))
+            }
+        };
+        format!("delete {} {place}? [y/N] ", self.counted("file", "files"))
+    }
+
+    /// Asks whether to purge what was counted with these selections.
+    #[must_use]
+    pub fn purge_question(&self, selections: &[Selection]) -> String {
+        let (what, place) = (self.counted("deleted file", "deleted files"), Selection::describe(selections));
+        format!("purge {what} {place}? This cannot be undone. [y/N] ")
+    }
+
+    /// Describes the result in one line.
+    ///
+    /// # Errors
+    /// Files with the prefix may be left, or there were none.
+    pub fn summary(self, prefix: &NameBytes) -> Result<String, Failure> {
+        let mut deleted = format!("deleted {}", self.counted("file", "files"));
+        let Removal { files, directories, gone, failed, stopped, .. } = self;
+        if gone > 0 {
+            deleted += &format!(", {gone} already gone or replaced");
+        }
+        check_complete(&deleted, "deleted", failed, stopped)?;
+        if files + directories + gone == 0 {
+            return Err(Failure::new(FailureKind::NotFound, format_args!("no name begins with {prefix:?}")));
+        }
+        Ok(deleted)
+    }
+
+    /// Returns the numbers of files and directories as text, such as `2 files (3 KiB) and 1 directory`.
+    fn counted(&self, one: &str, several: &str) -> String {
+        let files = format!("{} ({})", count(self.files, one, several), ByteCount(self.bytes));
+        match self.directories {
+            0 => files,
+            directories => format!("{files} and {}", count(directories, "directory", "directories")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::error::ClientError;
+
+    #[test]
+    fn the_question_says_whether_a_prefix_or_directories_are_meant() {
+        let asked = Removal { files: 3, bytes: 2048, ..Removal::default() }.question(&["photos".into()]);
+        assert_eq!(asked, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
+        let asked = Removal { directories: 1, ..Removal::default() }.question(&["a/".into(), "b/".into()]);
+        assert_eq!(asked, "delete 0 files (0 B) and 1 directory in a/, b/? [y/N] ");
+    }
+
+    #[test]
+    fn the_exit_code_says_whether_all_is_deleted() {
+        let summary = |removal: Removal| removal.summary(&"a/".into());
+        let done = || Removal { files: 2, bytes: 2048, ..Removal::default() };
+        assert_eq!(summary(done()).unwrap(), "deleted 2 files (2 KiB)");
+        let told = summary(Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
+        assert_eq!(told, "deleted 1 file (1 B), 3 already gone or replaced");
+        let failure = summary(Removal { failed: 1, ..done() }).unwrap_err();
+        assert_eq!(
+            (failure.kind, failure.message.as_str()),
+            (FailureKind::Other, "deleted 2 files (2 KiB); 1 could not be deleted")
+        );
+        assert_eq!(summary(Removal::default()).unwrap_err().kind, FailureKind::NotFound);
+        let failure = summary(Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Refused);
+        assert!(failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "), "{failure}");
+    }
+}

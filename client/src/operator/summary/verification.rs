@@ -1,0 +1,75 @@
+//! Interprets the result of a verification.
+
+use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
+use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::report::moment::span;
+use dfs_core::unit::{ByteCount, count};
+use std::time::Duration;
+
+impl VerificationReport {
+    /// Says in a few lines what was checked within the time `took`, and what was not.
+    #[must_use]
+    pub fn summary(&self, took: Duration) -> String {
+        let VerificationReport { files, gone, chunks, bytes, .. } = self;
+        let copies = count(self.copies().checked(), "copy", "copies");
+        let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
+        let others =
+            self.others.iter().map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
+        let references = count(*files, "file", "files") + &others.collect::<String>();
+        text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(took));
+        if self.is_partial {
+            text +=
+                "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
+        }
+        if self.denied > 0 {
+            text += &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));
+        }
+        if self.given_up_chunks > 0 {
+            text += &format!("{} given up\n", count(self.given_up_chunks, "lost chunk is", "lost chunks are"));
+        }
+        if self.copies_to_make > 0 {
+            let copies = count(self.copies_to_make, "copy is", "copies are");
+            text += &format!("{copies} still to be made: see `dfs-cli status`\n");
+        }
+        if *gone > 0 {
+            text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
+        }
+        text
+    }
+
+    /// Checks that all copies are intact.
+    ///
+    /// # Errors
+    /// Says what is worst, and what to do.
+    pub fn verdict(&self) -> Result<(), Failure> {
+        let CopyCounts { damaged, missing, unchecked, .. } = self.copies();
+        let (bad, lost) = (damaged + missing, self.lost_chunks);
+        if lost > 0 {
+            let first = self.affected.iter().find(|file| file.problems.lost_chunks > 0);
+            let first = first.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
+            let message = format!("{} no intact copy{first}", count(lost, "chunk has", "chunks have"));
+            let hint = "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
+            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+        }
+        if bad > 0 {
+            let message = format!("{} damaged or missing", count(bad, "copy is", "copies are"));
+            let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
+            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+        }
+        if unchecked > 0 {
+            let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
+            return Err(
+                Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes")
+            );
+        }
+        Ok(())
+    }
+}
+
+impl AffectedFile {
+    /// Returns the name, and which version or part this is.
+    #[must_use]
+    pub fn label(&self) -> String {
+        format!("{}{}", self.name, self.role.suffix())
+    }
+}

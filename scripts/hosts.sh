@@ -2,6 +2,7 @@
 #
 # Each host has its own network, name and mounts. Their links have an MTU of 1500, and no connection to any other network. Each disk is an ext4 image.
 # The services run the ExecStart of packaging/dfs.service as its user. systemd does not run, so the restrictions of the unit do not apply.
+# shellcheck shell=bash disable=SC2034,SC2154 # This file shares variables with the scripts that source it.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 if [[ ${1-} != --inside ]]; then
@@ -13,6 +14,8 @@ fi
 cli=$2 dir=$(mktemp -d)
 declare -A hosts services
 cd "$dir"
+# Hosts have their own /mnt and /var/lib, which could hide the source tree.
+cp -r "$root/scripts/hosts" python
 trap 'exit 1' INT TERM
 trap '(($? == 0)) || { echo "${0##*/} has failed; see $dir" >&2; exit 1; }' EXIT
 
@@ -60,8 +63,8 @@ insert_disk() {
     on "$1" mount --mkdir -o loop,noinit_itable "$image" "/mnt/disk$2"
 }
 
-# Lets every later access to /mnt/disk$2 of host $1 fail with EIO. This is EXT4_IOC_SHUTDOWN without a flush.
-break_disk() { on "$1" python3 -c 'import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack("I", 2))' "/mnt/disk$2"; }
+# Lets every later access to /mnt/disk$2 of host $1 fail with EIO.
+break_disk() { on "$1" python3 "$dir/python/break_disk.py" "/mnt/disk$2"; }
 
 # Creates host $1 with $2 disks.
 create() {
@@ -79,17 +82,7 @@ create() {
 
 # Writes what services report on the socket `notify` to the file `notified`, each line after the process id of its sender.
 listen_as_manager() {
-    python3 -u -c '
-import os, socket, struct
-manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-manager.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-manager.bind("notify")
-os.chmod("notify", 0o666)
-print("listening")
-while True:
-    text, [(_, _, sender)], _, _ = manager.recvmsg(4096, 64)
-    for line in text.decode().splitlines():
-        print(struct.unpack("3i", sender)[0], line)' >notified &
+    python3 "$dir/python/notify_listener.py" notify >notified &
     expect listening cat notified >/dev/null
 }
 
@@ -126,12 +119,7 @@ follow() {
         "systemctl stop dfs") stop "$1" ;;
         "systemctl start dfs" | "systemctl enable --now dfs") start "$1" ;;
         "systemctl restart dfs") stop "$1" && start "$1" ;;
-        *) on "$1" python3 -c 'import os, pty, sys
-def read(terminal):
-    text = os.read(terminal, 4096)
-    if b"[y/N]" in text: os.write(terminal, b"y\n")
-    return text
-sys.exit(os.waitstatus_to_exitcode(pty.spawn(["sh", "-c", sys.argv[1]], read)))' "$line" </dev/null ;;
+        *) on "$1" python3 "$dir/python/confirm.py" "$line" </dev/null ;;
     esac
 }
 

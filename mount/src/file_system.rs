@@ -11,15 +11,18 @@ use crate::interface::{
 };
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::Author;
-use crate::volume::{AttributeUpdate, OpenDirectory, OpenFile, Volume};
+use crate::operation::OperationTable;
+use crate::state::{AttributeUpdate, Author};
+use crate::volume::{OpenDirectory, OpenFile, Volume};
 use crate::{MountSettings, MountSource, MountStatus};
 use bytes::Bytes;
 use dfs_client::{Client, Right, SessionId, World};
 use dfs_core::id::OperationId;
-use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType};
-use dfs_core::wire::metadata::{DEFAULT_ACL, is_acl};
+use dfs_core::wire::metadata::{
+    AttributeChange, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, is_acl,
+};
 use dfs_transport::world::{OwnedTask, TaskFailure};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -38,6 +41,7 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub struct FileSystem {
     volume: Arc<Volume>,
+    operations: Arc<Mutex<OperationTable>>,
     caller: Caller,
     _loops: Arc<[OwnedTask<()>]>,
 }
@@ -67,7 +71,7 @@ impl FileSystem {
     pub async fn start(world: &World, client: Client, settings: MountSettings) -> Result<FileSystem, MountError> {
         let volume = Volume::new(world, client, settings).await?;
         let loops = volume.start_loops();
-        Ok(FileSystem { volume, caller: Caller::default(), _loops: loops.into() })
+        Ok(FileSystem { volume, operations: Arc::default(), caller: Caller::default(), _loops: loops.into() })
     }
 
     /// Returns the same file system, for the requests of this program.
@@ -83,13 +87,13 @@ impl FileSystem {
 
     /// Sets the caches that must be told about changes. Later calls do nothing.
     pub fn connect(&self, cache: Arc<dyn KernelCache>) {
-        self.volume.kernel.get_or_init(|| cache);
+        self.volume.connect_kernel(cache);
     }
 
     /// Returns the user of this process, who owns what has no owner.
     #[must_use]
     pub fn owner(&self) -> FileOwner {
-        self.volume.owner
+        self.volume.owner()
     }
 
     /// Returns what is not stored yet.
@@ -118,7 +122,7 @@ impl FileSystem {
 
     /// Waits until a background task fails and cannot be restarted. The caller must then call [`FileSystem::stop`].
     pub async fn failed(&self) -> TaskFailure {
-        self.volume.world.scope.failed().await
+        self.volume.world().scope.failed().await
     }
 
     /// Returns true once a background task has failed and cannot be restarted.
@@ -159,7 +163,7 @@ impl FileSystem {
     /// Returns the attributes of an inode.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         let inode = self.inode(inode).await?;
-        let _request = Arc::clone(&inode.state.lock().kernel.requests);
+        let _request = inode.state.lock().kernel().begin_request();
         self.volume.update_attributes(&inode).await?;
         self.volume.drop_hidden_pages(&inode).await;
         Ok(self.volume.attributes(&inode))
@@ -168,14 +172,14 @@ impl FileSystem {
     /// Like [`FileSystem::attributes`], before a read through a handle.
     pub async fn attributes_of_open(&self, inode: InodeNumber, handle: HandleNumber) -> Result<Attributes, Errno> {
         let attributes = self.attributes(inode).await?;
-        let file = self.volume.files.get(handle).ok().filter(|file| file.inode.number() == inode);
+        let file = self.volume.file(handle).ok().filter(|file| file.inode.number() == inode);
         file.map_or(Ok(()), |file| self.volume.check_revision(&file)).map(|()| attributes)
     }
 
     /// Returns true if the caller need not check permissions. See [`MountSettings::is_personal`].
     #[must_use]
     pub fn is_personal(&self) -> bool {
-        self.volume.settings.is_personal
+        self.volume.settings().is_personal
     }
 
     /// Fails with `EACCES` unless the grants allow what a mode of access(2) asks for.
@@ -199,14 +203,15 @@ impl FileSystem {
     /// Changes attributes or the size, and returns the new attributes.
     pub async fn set_attributes(&self, inode: InodeNumber, request: AttributeRequest) -> Result<Attributes, Errno> {
         let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
-        let (volume, inode) = (&self.volume, self.mutable(inode).await?);
+        let volume = &self.volume;
+        let inode = self.mutable(inode).await?;
         let is_other =
-            user.is_some_and(|id| id != volume.owner.user) || group.is_some_and(|id| id != volume.owner.group);
+            user.is_some_and(|id| id != volume.owner().user) || group.is_some_and(|id| id != volume.owner().group);
         if self.is_personal() && is_other {
             return Err(Errno::PERM);
         }
         let [user, group] = [user, group].map(|id| id.filter(|_| !self.is_personal()));
-        let file = handle.filter(|_| size.is_some()).map(|handle| volume.files.get(handle)).transpose()?;
+        let file = handle.filter(|_| size.is_some()).map(|handle| volume.file(handle)).transpose()?;
         let now = volume.now();
         let [modified, accessed] = [modified, accessed].map(|time| match time? {
             NewTime::At(time) => Some(time),
@@ -233,13 +238,14 @@ impl FileSystem {
     /// Returns the value of an extended attribute.
     pub async fn extended(&self, inode: InodeNumber, name: &str) -> Result<Vec<u8>, Errno> {
         check_namespace(name)?;
-        self.updated(inode).await?.state.lock().extended.0.get(name).cloned().ok_or(Errno::NODATA)
+        self.updated(inode).await?.state.lock().attributes().extended_value(name).ok_or(Errno::NODATA)
     }
 
     /// Returns the names of the extended attributes.
     pub async fn extended_names(&self, inode: InodeNumber) -> Result<Vec<String>, Errno> {
         let inode = self.updated(inode).await?;
-        Ok(inode.state.lock().extended.0.keys().filter(|name| check_namespace(name).is_ok()).cloned().collect())
+        let state = inode.state.lock();
+        Ok(state.attributes().extended_names().filter(|name| check_namespace(name).is_ok()).cloned().collect())
     }
 
     /// Sets or removes an extended attribute. `must_exist` says whether it must exist before, or must not.
@@ -308,9 +314,12 @@ impl FileSystem {
 
     /// Gives a file another name: link(2). The file is stored first.
     pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
-        let (inode, directory) = (self.inode(inode).await?, self.mutable(directory).await?);
+        let inode = self.inode(inode).await?;
+        let directory = self.mutable(directory).await?;
         inode.check_mutable().or(Err(Errno::XDEV))?;
-        let (volume, name, tree) = (Arc::clone(&self.volume), name.to_owned(), self.tree()?);
+        let volume = Arc::clone(&self.volume);
+        let name = name.to_owned();
+        let tree = self.tree()?;
         self.end_operation();
         Ok(self.entry(&self.change_names(async move { volume.link(&inode, &directory, &name, &tree).await }).await?))
     }
@@ -323,11 +332,13 @@ impl FileSystem {
     /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link. Fails with `ESTALE` if
     /// the name has another inode than at its lookup.
     pub async fn remove(&self, directory: InodeNumber, name: OsString, is_directory: bool) -> Result<(), Errno> {
-        let (volume, directory) = (Arc::clone(&self.volume), self.mutable(directory).await?);
-        let (tree, id) = (self.tree()?.in_operation(self.operation()), directory.id);
+        let volume = Arc::clone(&self.volume);
+        let directory = self.mutable(directory).await?;
+        let tree = self.tree()?.in_operation(self.operation());
+        let id = directory.id;
         self.change_names(async move { volume.remove(&directory, &name, is_directory, &tree).await }).await?;
         if !is_directory {
-            self.volume.walks.lock().handle_removal(self.caller.thread, id, Instant::now());
+            self.volume.handle_removal(self.caller.thread, id);
         }
         Ok(())
     }
@@ -340,16 +351,19 @@ impl FileSystem {
         to: (InodeNumber, OsString),
         replaces: bool,
     ) -> Result<(), Errno> {
-        let (volume, old, new) = (Arc::clone(&self.volume), self.mutable(from.0).await?, self.mutable(to.0).await?);
+        let volume = Arc::clone(&self.volume);
+        let old = self.mutable(from.0).await?;
+        let new = self.mutable(to.0).await?;
         let tree = self.tree()?.in_operation(self.operation());
-        self.change_names(async move { volume.rename((&old, &from.1), (&new, &to.1), replaces, &tree).await }).await
+        self.change_names(async move { volume.rename(&old, &from.1, &new, &to.1, replaces, &tree).await }).await
     }
 
     /// Swaps two names: `RENAME_EXCHANGE`. Fails with `ESTALE` if one has another inode than at its lookup.
     pub async fn exchange(&self, first: (InodeNumber, OsString), second: (InodeNumber, OsString)) -> Result<(), Errno> {
         let first = EntryName::new(self.mutable(first.0).await?.id, first.1);
         let second = EntryName::new(self.mutable(second.0).await?.id, second.1);
-        let (volume, tree) = (Arc::clone(&self.volume), self.tree()?);
+        let volume = Arc::clone(&self.volume);
+        let tree = self.tree()?;
         self.change_names(async move { volume.exchange([first, second], &tree).await }).await
     }
 
@@ -366,7 +380,7 @@ impl FileSystem {
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
         // In a bucket with versioning, the empty file would be a version.
-        let is_deferred = self.volume.settings.defers_exclusive_creates || file.inode.state.lock().is_sealed;
+        let is_deferred = self.volume.settings().defers_exclusive_creates || file.inode.is_sealed();
         if flags & libc::O_EXCL != 0 && !is_deferred {
             self.volume.synchronise(&file).await?;
         } else {
@@ -399,7 +413,7 @@ impl FileSystem {
 
     /// Opens a directory.
     pub async fn open_directory(&self, inode: InodeNumber) -> Result<HandleNumber, Errno> {
-        self.volume.operations.lock().handle_listing(self.caller.process, Instant::now());
+        self.operations.lock().handle_listing(self.caller.process, Instant::now());
         Ok(self.volume.open_directory(self.inode(inode).await?, self.caller.thread))
     }
 
@@ -410,14 +424,14 @@ impl FileSystem {
 
     /// Returns the entries of a directory after `offset`: zero, or a position from any listing of this directory.
     pub async fn read_directory(&self, handle: HandleNumber, offset: u64) -> Result<DirectoryPage, Errno> {
-        let mut directory = self.volume.directories.get(handle)?.lock_owned().await;
+        let mut directory = self.volume.directory(handle)?.lock_owned().await;
         self.volume.seek(&mut directory, offset).await?;
         Ok(DirectoryPage { volume: Arc::clone(&self.volume), directory })
     }
 
     /// Drops the handle of a directory.
     pub fn release_directory(&self, handle: HandleNumber) {
-        self.volume.directories.remove(handle);
+        self.volume.release_directory(handle);
     }
 
     /// Runs a change in a task that goes on after an interruption, so that the mount learns its result.
@@ -425,7 +439,7 @@ impl FileSystem {
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
-        self.volume.world.scope.spawn_request(change).await.map_err(errno)?
+        self.volume.world().scope.spawn_request(change).await.map_err(errno)?
     }
 
     /// Like [`FileSystem::run_to_end`], for a change that names the inodes that it expects.
@@ -433,7 +447,7 @@ impl FileSystem {
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
-        self.volume.walks.lock().drop_guess(self.caller.thread);
+        self.volume.drop_guess(self.caller.thread);
         let (running, ended) = watch::channel(());
         let _awaited = self.session()?.map(|_| self.volume.await_change(ended));
         let change = async move {
@@ -463,12 +477,12 @@ impl FileSystem {
 
     /// Returns the operation that the caller's next removal belongs to.
     fn operation(&self) -> OperationId {
-        let new = || OperationId(self.volume.world.entropy.number());
-        self.volume.operations.lock().join(self.caller.process, Instant::now(), new)
+        let new = || OperationId(self.volume.world().entropy.number());
+        self.operations.lock().join(self.caller.process, Instant::now(), new)
     }
 
     fn end_operation(&self) {
-        self.volume.operations.lock().end(self.caller.process);
+        self.operations.lock().end(self.caller.process);
     }
 
     /// Returns the author of a change of bytes by the caller.
@@ -495,16 +509,16 @@ impl FileSystem {
         self.end_operation();
         let parent = self.volume.attributes(directory);
         let group = if u32::from(parent.mode) & libc::S_ISGID == 0 { owner.group } else { parent.owner.group };
-        let umask = if directory.state.lock().extended.0.contains_key(DEFAULT_ACL) { 0 } else { self.caller.umask };
+        let umask = if directory.state.lock().attributes().has_extended(DEFAULT_ACL) { 0 } else { self.caller.umask };
         // For a personal mount the cluster chooses the owner, as it does for the command line.
-        let (mode, owner) =
-            (Some((mode & !umask).into()), (!self.is_personal()).then_some(FileOwner { group, ..owner }));
+        let mode = Some((mode & !umask).into());
+        let owner = (!self.is_personal()).then_some(FileOwner { group, ..owner });
         FileAttributes { file_type, modified: self.volume.now(), accessed: None, mode, owner }
     }
 
     /// The kernel must not cache the name of a file. So each `open` has a lookup, which is its only request to the cluster.
     fn entry(&self, inode: &Arc<Inode>) -> Entry {
-        self.volume.inodes.lock().remember(inode, 1);
+        self.volume.remember(inode);
         let attributes = self.volume.attributes(inode);
         let name_valid = if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
         Entry { attributes, attributes_valid: attributes.valid, name_valid }
@@ -513,8 +527,8 @@ impl FileSystem {
     fn opened(&self, mut file: OpenFile) -> Opened {
         // Finding the process of each `open` would cost too much. Those that pass on locks, such as shells, have one thread.
         file.opener = if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
-        let keeps_cache = !file.inode.state.lock().kernel.may_have_older_pages;
-        Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.files.insert(file) }
+        let keeps_cache = file.inode.state.lock().kernel().can_keep_pages();
+        Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.add_handle(file) }
     }
 }
 

@@ -2,22 +2,20 @@
 //!
 //! An inode exists while the cache, a handle or a running request refers to it.
 
+mod live;
+
+pub use live::LiveInodes;
+
 use crate::interface::InodeNumber;
-use crate::limit::{FILE_READS_BYTES_MAX, INODE_OVERHEAD_BYTES, NAME_OVERHEAD_BYTES};
-use crate::names::{EntryName, NameTable};
-use crate::past_id::PastIds;
-use crate::state::InodeState;
+use crate::limit::{INODE_OVERHEAD_BYTES, NAME_OVERHEAD_BYTES};
+use crate::state::{Access, InodeState};
 use crate::volume::UploadStream;
-use dfs_client::{InodeId, Revision};
-use dfs_core::wire::metadata::ListEntry;
+use dfs_client::{InodeId, SessionId};
 use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
-use tokio::time::Instant;
 
 /// The right to change an inode, and its running upload.
 pub struct WriteLock(OwnedMutexGuard<WriteState>);
@@ -84,100 +82,103 @@ impl Inode {
 
     /// Returns its estimated memory.
     pub fn bytes(&self) -> usize {
-        let names = self.live.names.lock().of(self.id).len();
+        let names = self.live.name_count(self.id);
         let state = self.state.lock();
         let name = state.file().map_or(0, |file| file.info.name.as_bytes().len());
-        let extended = 2 * state.extended.bytes() + 256 * state.extended.0.len();
-        INODE_OVERHEAD_BYTES + names * (NAME_OVERHEAD_BYTES + 4 * name) + extended
+        INODE_OVERHEAD_BYTES + names * (NAME_OVERHEAD_BYTES + 4 * name) + state.attributes().extended_memory_bytes()
     }
 
     /// Returns a path below the mount point, for messages.
     pub fn describe(&self) -> String {
-        self.live.names.lock().describe(self.id, self.live.root)
+        self.live.describe(self.id)
+    }
+}
+
+/// Frequent questions. Each locks the state for a moment, so the caller must not have locked it.
+impl Inode {
+    /// Returns the id for requests. See [`InodeState::id`].
+    pub fn cluster_id(&self) -> InodeId {
+        self.state.lock().id()
+    }
+
+    /// Returns the size with the pending changes.
+    pub fn size(&self) -> u64 {
+        self.state.lock().size()
+    }
+
+    /// Returns the user's cached rights.
+    pub fn access(&self) -> Access {
+        self.state.lock().access()
+    }
+
+    /// Returns true if the inode is in a bucket with versioning.
+    pub fn is_sealed(&self) -> bool {
+        self.state.lock().access().is_sealed()
+    }
+
+    /// Returns true if the file has a handle.
+    pub fn is_open(&self) -> bool {
+        self.state.lock().handles().is_open()
+    }
+
+    /// Returns true if the cluster cannot describe the file yet.
+    pub fn is_local(&self) -> bool {
+        self.state.lock().lifecycle().is_local()
+    }
+
+    /// Returns true if other machines can change the inode concurrently.
+    pub fn is_shared(&self) -> bool {
+        self.state.lock().lifecycle().is_shared()
+    }
+
+    /// Returns true if changes go to a draft.
+    pub fn is_versioned(&self) -> bool {
+        self.state.lock().lifecycle().is_versioned()
+    }
+
+    /// Returns true if the file is a version that is not published yet.
+    pub fn is_draft(&self) -> bool {
+        self.state.lock().lifecycle().is_draft()
+    }
+
+    /// Returns true if the file has no name, and no commit gives it one.
+    pub fn is_unreachable(&self) -> bool {
+        self.state.lock().lifecycle().is_unreachable()
+    }
+
+    /// Returns true if this implied directory disappeared with its last file.
+    pub fn awaits_return(&self) -> bool {
+        self.state.lock().awaits_return()
+    }
+
+    /// Returns true if the file has changes that are not stored.
+    pub fn has_changes(&self) -> bool {
+        self.state.lock().has_changes()
+    }
+
+    /// Returns true if the pending changes must be stored as they are.
+    pub fn is_frozen(&self) -> bool {
+        self.state.lock().is_frozen()
+    }
+
+    /// Returns the error of the last store if its changes wait for a retry.
+    pub fn store_error(&self) -> Option<Errno> {
+        self.state.lock().store_error()
+    }
+
+    /// Returns the session on whose locks the pending changes depend.
+    pub fn pending_session(&self) -> Option<SessionId> {
+        self.state.lock().pending().session()
+    }
+
+    /// Returns how often the file has lost changes.
+    pub fn loss_count(&self) -> u32 {
+        self.state.lock().loss_count()
     }
 }
 
 impl Drop for Inode {
     fn drop(&mut self) {
-        self.live.inodes.lock().remove(&self.id);
-        self.live.names.lock().remove_all(self.id);
-    }
-}
-
-/// All inodes that exist, and their names.
-pub struct LiveInodes {
-    /// The mounted directory.
-    pub root: InodeId,
-    /// No inode may be dropped while this is locked.
-    pub names: Mutex<NameTable>,
-    inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
-    past: Mutex<PastIds>,
-}
-
-impl LiveInodes {
-    pub fn new(root: InodeId, past: PastIds) -> Arc<LiveInodes> {
-        Arc::new(LiveInodes { root, names: Mutex::default(), inodes: Mutex::default(), past: Mutex::new(past) })
-    }
-
-    /// Returns the id that this mount uses for an entry from the cluster.
-    pub fn id_of(&self, entry: &ListEntry) -> InodeId {
-        entry.in_snapshot().map_or(entry.inode(), |revision| self.past.lock().id(revision))
-    }
-
-    /// Returns the id that this mount uses for the parent of a directory.
-    pub fn parent_of(&self, directory: &Inode) -> InodeId {
-        let state = directory.state.lock();
-        state.past_parent.map_or(state.parent, |revision| self.past.lock().id(revision))
-    }
-
-    /// Returns the revision behind an id, if the inode is in a snapshot. Fails with `ESTALE` if the mount has forgotten the id.
-    pub fn in_snapshot(&self, id: InodeId) -> Result<Option<Revision>, Errno> {
-        id.is_in_snapshots().then(|| self.past.lock().revision(id).ok_or(Errno::STALE)).transpose()
-    }
-
-    /// Bounds the memory for the ids of inodes in snapshots.
-    pub fn trim(&self) {
-        self.past.lock().trim(self.inodes.lock().range(InodeId(0).in_snapshots()..).map(|(id, _)| *id));
-    }
-
-    /// Creates an inode without a name. No other one may have its id.
-    pub fn create(self: &Arc<Self>, state: InodeState) -> Arc<Inode> {
-        self.insert(state.id, state)
-    }
-
-    fn insert(self: &Arc<Self>, id: InodeId, state: InodeState) -> Arc<Inode> {
-        let (live, reading) = (Arc::clone(self), Semaphore::new(FILE_READS_BYTES_MAX));
-        let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, writing: Arc::default(), live });
-        self.inodes.lock().insert(id, Arc::downgrade(&inode));
-        inode
-    }
-
-    pub fn get(&self, id: InodeId) -> Option<Arc<Inode>> {
-        self.inodes.lock().get(&id)?.upgrade()
-    }
-
-    /// Returns the inode of what a request from the time `asked` has found.
-    pub fn get_or_create(self: &Arc<Self>, entry: &ListEntry, asked: Instant) -> Arc<Inode> {
-        let id = self.id_of(entry);
-        self.get(id).unwrap_or_else(|| self.insert(id, InodeState::found(entry, asked)))
-    }
-
-    pub fn named(&self, name: &EntryName) -> Option<Arc<Inode>> {
-        let id = self.names.lock().get(name)?;
-        self.get(id)
-    }
-
-    pub fn number(&self, id: InodeId) -> InodeNumber {
-        if id == self.root { InodeNumber::ROOT } else { InodeNumber(id.0) }
-    }
-
-    pub fn id(&self, number: InodeNumber) -> InodeId {
-        if number == InodeNumber::ROOT { self.root } else { InodeId(number.0) }
-    }
-
-    /// Returns the names of the files in a directory that the cluster does not know yet, sorted.
-    pub fn new_files(&self, directory: InodeId) -> Vec<OsString> {
-        let is_new = |id| self.get(id).is_some_and(|inode| inode.state.lock().lifecycle.is_local());
-        self.names.lock().entries(directory).filter(|(_, id)| is_new(*id)).map(|(name, _)| name.to_owned()).collect()
+        self.live.remove(self.id);
     }
 }

@@ -35,7 +35,7 @@ impl CachedInode {
     /// Returns false if the inode is in use, or the cluster could not restore its generation.
     fn can_drop(&self) -> bool {
         let is_used = Arc::strong_count(&self.inode) > 1 || self.inode.number() == InodeNumber::ROOT;
-        !is_used && self.inode.state.lock().removals == 0
+        !is_used && self.inode.state.lock().links().removals() == 0
     }
 }
 
@@ -55,7 +55,8 @@ impl InodeCache {
     pub fn remember(&mut self, inode: &Arc<Inode>, lookups: u64) {
         let known = self.cached.get(&inode.id).map_or(0, |known| known.lookups);
         self.uses += 1;
-        let (lookups, bytes) = (known + lookups, inode.bytes());
+        let lookups = known + lookups;
+        let bytes = inode.bytes();
         let old =
             self.cached.insert(inode.id, CachedInode { inode: Arc::clone(inode), lookups, bytes, last_use: self.uses });
         self.bytes = self.bytes + bytes - old.map_or(0, |old| old.bytes);
@@ -103,11 +104,12 @@ mod tests {
 
     #[test]
     fn only_idle_inodes_are_dropped_and_the_oldest_first() {
-        let (live, mut cache) =
-            (LiveInodes::new(InodeId(1), Default::default()), InodeCache::new(8 * INODE_OVERHEAD_BYTES));
+        let live = LiveInodes::new(InodeId(1), Default::default());
+        let mut cache = InodeCache::new(8 * INODE_OVERHEAD_BYTES);
         let directory =
             |id| live.create(InodeState::new(InodeId(id), Lifecycle::Directory, FileTime(1).into(), Instant::now()));
-        let (open, removed) = (directory(2), directory(3));
+        let open = directory(2);
+        let removed = directory(3);
         removed.state.lock().handle_unlinked(Instant::now());
         for inode in [directory(1), Arc::clone(&open), removed, directory(4)] {
             cache.remember(&inode, 1);

@@ -1,7 +1,8 @@
 //! Mounts a cluster as a directory, with FUSE. `docs/MOUNT.md` says what programs can rely on.
 //!
-//! The [`FileSystem`] has one function for each request of a kernel, and knows nothing of FUSE. So the simulator can call it
-//! too. It works on the `volume`, which holds the client. `dirty`, `state` and `lock_table` decide, and do not use the network.
+//! The [`FileSystem`] has one function for each request of a kernel, and knows nothing of FUSE. So the simulator can
+//! call it too. It works on the `volume`, which holds the client. `dirty`, `state`, `claims` and `lock_table` decide,
+//! and do not use the network.
 //!
 //! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task for each.
 //! `volume/supervision.rs` says what happens when a task panics.
@@ -10,28 +11,38 @@
 //!
 //! Deliberately absent: whole paths and callbacks. The cluster knows only those open files that are locked or have no name.
 
+mod claims;
 mod dirty;
 mod error;
+mod failed_stores;
 mod file_system;
+mod handle_table;
 mod inode;
 mod inode_cache;
 mod interface;
 mod job;
 mod kernel;
+mod known_space;
 mod limit;
 mod locations;
 mod lock_table;
+mod merge_queue;
 mod mount_point;
 mod names;
 mod operation;
+mod ownership;
 mod part_source;
 mod past_id;
 mod position;
+mod reserved_ids;
+mod session;
 mod settings;
 mod signal;
 mod state;
+mod transfer_memory;
 mod volume;
 mod walk;
+mod write_buffer;
 mod written_bytes;
 
 pub use error::MountError;

@@ -1,32 +1,48 @@
 //! What the mount knows about one file or directory. Decides what a reply of the cluster means for it.
+//!
+//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file, which also has the
+//! events and decisions that mainly concern that part. Other modules can read some parts, but change them only through
+//! the methods of [`InodeState`]. One mutex guards all parts, so each event is atomic.
+//!
+//! Deliberately absent: requests, waits and clocks. The time is always an argument.
 
+mod access;
+mod attributes;
 mod copy;
 mod draft;
+mod freshness;
+mod handles;
 mod kernel_view;
 mod lifecycle;
+mod links;
+mod losses;
 mod pending;
 mod plan;
-mod room;
+mod space;
 mod write_back;
 
+pub use access::Access;
+pub use attributes::AttributeUpdate;
 pub use copy::CopiedRange;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
-pub use pending::{Author, PendingChanges};
-pub use room::{CreationRun, SpaceEstimate, SpaceLedger, is_scarce};
+pub use pending::{AcceptedWrite, Author, Reshaping};
+pub use space::{CreationRun, SpaceEstimate, SpaceLedger, is_scarce};
 pub use write_back::{OnFailure, StoreProgress};
 
-use crate::job::JobFlag;
-use crate::limit::CACHE_TIME;
-use crate::names::EntryName;
-use dfs_client::{FileInfo, FileRevision, InodeId, Revision, Rights};
-use dfs_core::id::CommitNumber;
+use attributes::CachedAttributes;
+use dfs_client::{FileInfo, FileRevision, InodeId};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{Acl, DEFAULT_ACL, FileMode, posix_mode};
-use dfs_core::wire::metadata::{ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
+use dfs_core::wire::metadata::{FileAttributes, ListEntry};
+use freshness::Freshness;
+use handles::HandleCounts;
 use kernel_view::KernelView;
+use links::Links;
+use losses::Losses;
+use pending::PendingChanges;
+use space::InodeSpace;
 use std::sync::Arc;
 use tokio::time::Instant;
-use write_back::Losses;
+use write_back::WriteBack;
 
 /// What a reply of the cluster means for an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,66 +57,20 @@ pub enum Validity {
 
 #[derive(Debug)]
 pub struct InodeState {
-    /// The inode in the cluster. It changes if a new file does not get its reserved id, and when a [`Draft`] is stored.
-    pub id: InodeId,
+    id: InodeId,
     /// False if the cluster has refused the id of this new file.
     is_id_reserved: bool,
-    pub lifecycle: Lifecycle,
-    /// The stored attributes.
-    pub attributes: FileAttributes,
-    pub extended: ExtendedAttributes,
-    pub pending: PendingChanges,
-    /// The stored ctime.
-    changed: FileTime,
-    /// The time of the last change that is not stored: of the file, or of the entries of the directory.
-    pub touched: Option<FileTime>,
-    /// What stat(2) shows as the number of links.
-    pub links: u32,
-    /// The directory that contains this directory, or in which this new file or draft was created.
-    pub parent: InodeId,
-    /// The parent together with its snapshot, if the parent is in a snapshot.
-    pub past_parent: Option<Revision>,
-    /// The rights of the mount's user, as last reported. Empty if none were reported yet.
-    pub rights: Rights,
-    /// True if `rights` lacks `write` only because of a mirror.
-    pub is_read_only: bool,
-    /// True if it is in a bucket with versioning, as last reported.
-    pub is_sealed: bool,
-    /// True if the cluster did not have the inode at the last request.
-    pub is_gone: bool,
-    /// The name of a directory that exists only while it has files.
-    pub implied_name: Option<EntryName>,
-    /// The newest commit of the file that the mount has seen.
-    newest: Option<CommitNumber>,
-    pub handles: u32,
-    /// The number of handles that can write.
-    pub writers: u32,
-    pub losses: Losses,
-    /// Set while a job stores the changes in the background, or waits for its turn.
-    pub store_job: JobFlag,
-    /// Absent until the first write after each `open`.
-    pub room: Option<SpaceEstimate>,
-    /// For a directory: tracks files that are created one after the other, so that their lookups can ask for the quota's room.
-    pub creation: CreationRun,
-    /// The offset after the bytes of the last stream that was stored.
-    stream_end: Option<u64>,
-    /// Increases when the content changes, and the kernel's cache does not.
-    pub generation: u64,
-    /// How often this mount has removed the directory. See [`Attributes::generation`](crate::Attributes::generation).
-    pub removals: u64,
-    pub kernel: KernelView,
-    /// Replies to requests from before this time are outdated.
-    pub known_since: Instant,
-    /// When this mount last changed an entry of this directory.
-    pub entry_changed: Option<Instant>,
-    /// When the last request was sent that returned the attributes. Absent if they have changed since.
-    refreshed: Option<Instant>,
-    /// When this mount was last granted a lock while the file was open. Replies to earlier requests do not count as a refresh.
-    lock_granted: Option<Instant>,
-    /// When the last request was sent that found the content current.
-    confirmed: Option<Instant>,
-    /// Requests until this time do not save `open` its own.
-    doubted_until: Option<Instant>,
+    lifecycle: Lifecycle,
+    attributes: CachedAttributes,
+    links: Links,
+    access: Access,
+    freshness: Freshness,
+    handles: HandleCounts,
+    pending: PendingChanges,
+    write_back: WriteBack,
+    losses: Losses,
+    space: InodeSpace,
+    kernel: KernelView,
 }
 
 impl InodeState {
@@ -109,36 +79,16 @@ impl InodeState {
             id,
             is_id_reserved: true,
             lifecycle,
-            attributes,
-            extended: ExtendedAttributes::default(),
+            attributes: CachedAttributes::new(attributes),
+            links: Links::new(id, 1),
+            access: Access::NONE,
+            freshness: Freshness::new(now),
+            handles: HandleCounts::default(),
             pending: PendingChanges::default(),
-            changed: FileTime(i64::MIN),
-            touched: Some(attributes.modified),
-            links: 1,
-            parent: id,
-            past_parent: None,
-            rights: Rights::NONE,
-            is_read_only: false,
-            is_sealed: false,
-            is_gone: false,
-            implied_name: None,
-            newest: None,
-            handles: 0,
-            writers: 0,
+            write_back: WriteBack::default(),
             losses: Losses::NONE,
-            store_job: JobFlag::default(),
-            room: None,
-            creation: CreationRun::None,
-            stream_end: None,
-            generation: 0,
-            removals: 0,
+            space: InodeSpace::default(),
             kernel: KernelView::default(),
-            known_since: now,
-            entry_changed: None,
-            refreshed: Some(now),
-            lock_granted: None,
-            confirmed: None,
-            doubted_until: None,
         }
     }
 
@@ -148,10 +98,54 @@ impl InodeState {
             ListEntry::File(info) => (Lifecycle::Stored(FileRevision::new(info.clone())), info.attributes),
             ListEntry::Directory(info) => (Lifecycle::Directory, info.attributes),
         };
-        let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), lifecycle, attributes, asked) };
-        state.kernel.may_have_older_pages = true;
+
+        let mut state = InodeState::new(entry.inode(), lifecycle, attributes, asked);
+        state.attributes.clear_touch();
+        state.kernel.assume_older_pages();
         state.handle_found(Some(entry), asked);
         state
+    }
+
+    /// Places a new file in the directory `parent`, from which it inherits its rights and its access control list.
+    pub fn handle_created_in(&mut self, parent: InodeId, directory: &InodeState) {
+        self.inherit_acl(directory);
+        self.inherit_access(directory.access, self.lifecycle.is_versioned());
+        self.links = Links::new(parent, if self.lifecycle.is_unreachable() { 0 } else { 1 });
+    }
+
+    /// Returns the inode's id in the cluster.
+    ///
+    /// It changes if a new file does not get its reserved id, and when a [`Draft`] is stored.
+    pub fn id(&self) -> InodeId {
+        self.id
+    }
+
+    pub fn access(&self) -> Access {
+        self.access
+    }
+
+    pub fn lifecycle(&self) -> &Lifecycle {
+        &self.lifecycle
+    }
+
+    pub fn attributes(&self) -> &CachedAttributes {
+        &self.attributes
+    }
+
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub fn handles(&self) -> &HandleCounts {
+        &self.handles
+    }
+
+    pub fn pending(&self) -> &PendingChanges {
+        &self.pending
+    }
+
+    pub fn kernel(&self) -> &KernelView {
+        &self.kernel
     }
 
     pub fn is_directory(&self) -> bool {
@@ -166,114 +160,38 @@ impl InodeState {
         self.lifecycle.is_local() || self.has_new_bytes()
     }
 
+    /// Returns true if the file has pending changes, and no other machine can change it.
+    pub fn has_private_changes(&self) -> bool {
+        !self.lifecycle.is_shared() && self.has_changes()
+    }
+
+    /// Returns true if the file has pending changes that others will see once they are stored.
+    pub fn has_reachable_changes(&self) -> bool {
+        self.has_changes() && !self.lifecycle.is_unreachable()
+    }
+
     fn has_new_bytes(&self) -> bool {
-        self.pending.dirty.count() > 0
+        self.pending.dirty().count() > 0
     }
 
     /// Returns the content that has the bytes outside of the dirty ranges, unless it is empty.
     pub fn base(&self) -> Option<&Arc<FileRevision>> {
-        self.file().filter(|base| !self.pending.replaces && base.info.size > 0)
+        self.file().filter(|base| !self.pending.replaces() && base.info.size > 0)
     }
 
-    pub fn base_size(&self) -> u64 {
+    fn base_size(&self) -> u64 {
         self.base().map_or(0, |base| base.info.size)
     }
 
     pub fn size(&self) -> u64 {
-        self.pending.dirty.size(self.base_size())
-    }
-
-    /// Returns the attributes with the pending changes.
-    pub fn shown_attributes(&self) -> FileAttributes {
-        let touched = self.touched.filter(|_| self.is_directory() && self.is_touched());
-        self.pending
-            .attributes
-            .apply(FileAttributes { modified: touched.unwrap_or(self.attributes.modified), ..self.attributes })
-    }
-
-    /// Gives a new file the access control list that the cluster will give it.
-    pub fn inherit_acl(&mut self, directory: &InodeState) {
-        let default =
-            Acl::stored(&directory.extended, DEFAULT_ACL).filter(|_| self.attributes.file_type != FileType::Symlink);
-        if let Some((default, mode)) = default.zip(self.attributes.mode) {
-            default.inherited(mode).assign(&mut self.attributes, &mut self.extended);
-            // The cluster expects this mode, and computes the stored one itself.
-            self.attributes.mode = self.shown_mode();
-        }
-    }
-
-    /// Returns true if the last change is not stored.
-    pub fn is_touched(&self) -> bool {
-        self.touched > Some(self.changed)
-    }
-
-    /// Returns the ctime with the pending changes.
-    pub fn shown_changed(&self) -> FileTime {
-        self.changed.max(self.touched.unwrap_or(self.changed))
-    }
-
-    /// Returns true if this is a file with bits that give privileges.
-    pub fn has_set_id(&self) -> bool {
-        !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
-    }
-
-    /// Returns true if `stat` must ask the cluster.
-    pub fn needs_refresh(&self, now: Instant) -> bool {
-        let is_removed = self.is_directory() && self.links == 0;
-        let is_private = !self.lifecycle.is_shared() && self.has_changes();
-        self.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME) && !is_private && !is_removed
-    }
-
-    /// Returns true if this file is known to be outdated, or may be since a lock was granted.
-    pub fn is_expired(&self) -> bool {
-        self.refreshed.is_none() && !self.is_directory() && self.lifecycle.is_shared()
-    }
-
-    /// Returns true if the cached state may have become outdated after `time`, for example through the grant of a lock.
-    pub fn is_doubted_since(&self, time: Instant) -> bool {
-        self.doubted_until > Some(time)
-    }
-
-    /// Records whether the name of a new file is taken in the cluster, according to a request that was sent at `asked`.
-    pub fn handle_name_checked(&mut self, is_taken: bool, asked: Instant) {
-        if matches!(self.lifecycle, Lifecycle::New(_)) && asked >= self.known_since {
-            self.pending.is_behind |= is_taken;
-            self.refreshed = self.unless_before_lock(asked);
-        }
-    }
-
-    /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
-    pub fn is_confirmed(&self, now: Instant) -> bool {
-        let is_recent = self.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.lifecycle.is_local() || is_recent && self.confirmed > self.doubted_until
-    }
-
-    /// Makes `open` ask the cluster, until a lookup after this time.
-    pub fn doubt_until(&mut self, time: Instant) {
-        self.doubted_until = self.doubted_until.max(Some(time));
-    }
-
-    /// Expires the attributes, because a lock on another file was granted. Replies in flight still serve the calls that wait for them.
-    pub fn handle_lock_granted(&mut self, now: Instant) {
-        (self.lock_granted, self.refreshed) = (Some(now), None);
-        self.doubt_until(now);
-    }
-
-    fn unless_before_lock(&self, asked: Instant) -> Option<Instant> {
-        Some(asked).filter(|asked| Some(*asked) >= self.lock_granted)
-    }
-
-    /// Records that the inode has changed in the cluster until this time, in an unknown way.
-    pub fn expire(&mut self, time: Instant) {
-        (self.known_since, self.refreshed) = (self.known_since.max(time), None);
-        self.doubt_until(time);
+        self.pending.dirty().size(self.base_size())
     }
 
     /// Returns true if a lookup may return this inode from a listing. The kernel opens special files and follows symbolic links
     /// without a request that could check the name, and a request about an open file may not mean any name.
     pub fn can_be_guessed(&self, now: Instant) -> bool {
-        let is_plain = self.file().is_some() && self.attributes.file_type == FileType::Regular && self.links == 1;
-        is_plain && self.handles == 0 && !self.needs_refresh(now)
+        let is_plain = self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
+        is_plain && !self.handles.is_open() && !self.needs_refresh(now)
     }
 
     /// Handles what a request from the time `asked` has found of this inode. Any other revision replaces the known one, also
@@ -285,36 +203,28 @@ impl InodeState {
             // A commit that was reported as failed may have stored it.
             Naming::Absent => entry.is_some(),
         };
-        if asked < self.known_since || !is_about_this_file {
-            self.doubt_until(asked);
+        if self.freshness.is_newer_than(asked) || !is_about_this_file {
+            self.freshness.doubt_until(asked);
             return Validity::Undecided;
         }
         let Some(entry) = entry else {
-            self.generation += u64::from(!self.is_gone);
-            self.is_gone = true;
-            self.expire(asked);
+            self.handle_gone(asked);
             return Validity::Gone;
         };
-        (self.known_since, self.refreshed) = (asked, self.unless_before_lock(asked));
-        let own = (self.entry_changed > Some(asked)).then_some((self.attributes.modified, self.changed));
-        if self.take_over(entry) {
-            // The reply may be older than a change of an entry by this mount.
-            if let Some(times) = own.filter(|(_, changed)| *changed > self.changed) {
-                (self.attributes.modified, self.changed) = times;
-            }
-            self.confirmed = Some(asked);
-            Validity::Current
-        } else {
-            self.doubt_until(asked);
-            Validity::Undecided
-        }
-    }
 
-    /// Takes over what a reply allows. A directory never leaves a bucket with versioning.
-    pub fn handle_rules(&mut self, found: &FoundEntry) {
-        let stays_sealed = self.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
-        (self.rights, self.is_sealed) = (found.rights, found.is_sealed || stays_sealed);
-        self.is_read_only = *found.is_read_only;
+        self.freshness.handle_reply(asked);
+        let cached_times = self.attributes.times();
+        if !self.take_over(entry) {
+            self.freshness.doubt_until(asked);
+            return Validity::Undecided;
+        }
+
+        // Keep the later times: the reply may be older than this mount's change of an entry.
+        if self.freshness.has_entry_change_after(asked) {
+            self.attributes.advance_times(cached_times);
+        }
+        self.freshness.confirm(asked);
+        Validity::Current
     }
 
     /// Handles the reply to a change of the attributes or names by this mount. Returns the time of the change.
@@ -324,11 +234,11 @@ impl InodeState {
             ListEntry::Directory(info) => info.changed,
         };
         // A lookup may have found a later state during the wait.
-        if changed < self.changed {
+        if self.attributes.has_changed_after(changed) {
             self.expire(now);
         } else {
             self.take_over(entry);
-            (self.known_since, self.refreshed) = (now, Some(now));
+            self.freshness.handle_own_change(now);
         }
         changed
     }
@@ -337,15 +247,16 @@ impl InodeState {
     fn take_over(&mut self, entry: &ListEntry) -> bool {
         match entry {
             ListEntry::Directory(info) => {
-                (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
-                (self.links, self.is_gone) = (u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX), false);
-                (self.parent, self.past_parent) = (info.parent, info.parent_in_snapshot());
-                self.implied_name.take_if(|_| info.is_kept);
+                self.attributes.adopt(info.attributes, &info.extended, info.changed);
+                self.links.adopt_directory(info);
             }
             ListEntry::File(info) if self.has_new_bytes() => {
                 self.take_attributes(info);
-                self.pending.is_behind = self.file().is_none_or(|known| known.info.revision() != info.revision());
-                return !self.pending.is_behind;
+                if self.file().is_none_or(|known| known.info.revision() != info.revision()) {
+                    self.pending.fall_behind();
+                    return false;
+                }
+                self.pending.catch_up();
             }
             ListEntry::File(info) => self.rebase(info.clone()),
         }
@@ -353,8 +264,8 @@ impl InodeState {
     }
 
     fn take_attributes(&mut self, info: &FileInfo) {
-        (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
-        (self.links, self.is_gone) = (info.links, false);
+        self.attributes.adopt(info.attributes, &info.extended, info.changed);
+        self.links.adopt_file(info);
     }
 
     /// Takes over the committed state. Pending changes then apply to it.
@@ -369,34 +280,12 @@ impl InodeState {
     }
 
     /// Sets the stored content, which the kernel has not cached.
-    pub fn set_content(&mut self, content: Arc<FileRevision>) {
-        self.newest = self.newest.max(self.file().map(|known| known.info.commit));
-        self.lifecycle.handle_content(content);
-        self.generation += 1;
-    }
-
-    /// Returns true if the file is at an older commit than the mount has seen before. Apart from replies out of order, only a recovery does that.
-    pub fn has_gone_back(&self) -> bool {
-        self.file().is_some_and(|file| Some(file.info.commit) < self.newest)
-    }
-
-    /// Returns true if this implied directory disappeared with its last file. The next file below its name brings it back.
-    pub fn awaits_return(&self) -> bool {
-        self.is_gone && self.implied_name.is_some()
-    }
-
-    /// Handles a reply that this directory does not exist. Returns [`InodeState::awaits_return`].
-    pub fn handle_missing(&mut self, asked: Instant) -> bool {
-        if self.implied_name.is_some() {
-            self.handle_found(None, asked);
+    fn set_content(&mut self, content: Arc<FileRevision>) {
+        if let Some(file) = self.lifecycle.content() {
+            self.freshness.remember_commit(file.info.commit);
         }
-        self.awaits_return()
-    }
-
-    /// Returns the mode that stat(2) shows, with the pending changes.
-    pub fn shown_mode(&self) -> Option<FileMode> {
-        let attributes = self.shown_attributes();
-        if self.pending.attributes.mode.is_some() { attributes.mode } else { posix_mode(&attributes, &self.extended) }
+        self.lifecycle.handle_content(content);
+        self.outdate_pages();
     }
 
     /// Takes over other extents of the known revision.
@@ -407,41 +296,6 @@ impl InodeState {
             .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
         {
             self.lifecycle.handle_content(FileRevision::new(info));
-        }
-    }
-
-    /// Handles the removal of a name by this mount, whose reply does not describe the inode.
-    pub fn handle_unlinked(&mut self, now: Instant) {
-        self.lifecycle.handle_unlinked();
-        self.removals += u64::from(self.is_directory());
-        self.implied_name = None;
-        self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
-        self.expire(now);
-    }
-
-    /// Handles the move of this directory by this mount.
-    pub fn handle_moved(&mut self, parent: InodeId, now: Instant) {
-        self.parent = parent;
-        self.expire(now);
-    }
-
-    /// Handles the creation or removal of a file in this directory that the cluster does not know.
-    pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
-        self.touch(time);
-        self.entry_changed = Some(now);
-    }
-
-    /// Handles a change of an entry of this directory by this mount. `time` is the new ctime of the entry's file. It is also
-    /// that of the directory, unless the directory has a later one. This saves a request after each change.
-    ///
-    /// `is_shown` is true if the times have already risen for this entry. Files that are written at once are stored in any order,
-    /// so their times are often earlier. The next refresh then adds a few nanoseconds.
-    pub fn handle_stored_entry(&mut self, time: Option<FileTime>, is_shown: bool, now: Instant) {
-        self.entry_changed = Some(now);
-        match time {
-            Some(time) if time > self.changed => (self.attributes.modified, self.changed) = (time, time),
-            Some(_) if is_shown => {}
-            _ => self.expire(now),
         }
     }
 

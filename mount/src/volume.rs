@@ -1,5 +1,8 @@
 //! The mounted directory tree: what all operations share.
 //!
+//! [`Volume`] puts the steps of each operation in order: requests, waits and events. The state and its rules belong to
+//! the types of its fields, and to each inode's [`InodeState`](crate::state::InodeState).
+//!
 //! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode at a time.
 //! A signal can cancel an operation at any wait.
 
@@ -25,99 +28,76 @@ mod supervision;
 mod write;
 mod write_back;
 
-pub use attribute::AttributeUpdate;
 pub use handle::OpenFile;
 pub use listing::OpenDirectory;
 pub use store::UploadStream;
 
+use crate::claims::Claims;
 use crate::error::MountError;
+use crate::failed_stores::FailedStores;
+use crate::handle_table::HandleTable;
 use crate::inode::{Inode, LiveInodes};
 use crate::inode_cache::InodeCache;
 use crate::interface::{KernelCache, ProcessTree};
 use crate::job::run_jobs_during;
-use crate::limit::{
-    CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, ROUND_PAUSE_PER_FILE,
-    STORING_BYTES_MAX, STREAM_CHUNKS_MAX,
-};
+use crate::known_space::KnownSpace;
+use crate::limit::{CACHE_TIME, CACHED_EXTENTS_MAX, ROUND_PAUSE_PER_FILE};
 use crate::locations::RecentLocations;
-use crate::operation::OperationTable;
+use crate::merge_queue::MergeQueue;
+use crate::ownership::Ownership;
 use crate::past_id::PastIds;
 use crate::position::RecentPositions;
-use crate::state::{Naming, SpaceLedger};
+use crate::reserved_ids::ReservedIds;
+use crate::session::MountSession;
+use crate::state::SpaceLedger;
+use crate::transfer_memory::TransferMemory;
 use crate::walk::WalkTable;
+use crate::write_buffer::WriteBuffer;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
-use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
-use dfs_core::id::History;
+use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, SessionId, Tree, World};
 use dfs_core::task::TaskName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileOwner, FoundEntry, ListEntry};
-use dfs_transport::world::Worker;
 use futures_util::stream::FuturesUnordered;
-use handle::HandleTable;
-use merge::MergeQueue;
 use parking_lot::Mutex;
-use session::Claims;
-use space::KnownSpace;
 use std::convert::Infallible;
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
-use write_back::FailedStores;
 
 pub struct Volume {
-    pub world: World,
-    pub settings: MountSettings,
-    pub client: Client,
+    world: World,
+    settings: MountSettings,
+    client: Client,
     /// Its calls wait for other requests of the kernel, so they never run on the thread of the tasks.
-    pub kernel: OnceLock<Arc<dyn KernelCache>>,
-    pub processes: OnceLock<Arc<dyn ProcessTree>>,
-    pub inodes: Mutex<InodeCache>,
-    pub files: HandleTable<OpenFile>,
-    pub directories: HandleTable<tokio::sync::Mutex<OpenDirectory>>,
-    /// The user of this process, who owns what has no owner.
-    pub owner: FileOwner,
-    /// The owner that the files of this user have in the cluster. It differs from `owner` only in a personal mount.
-    pub stored_owner: FileOwner,
-    pub operations: Mutex<OperationTable>,
+    kernel: OnceLock<Arc<dyn KernelCache>>,
+    processes: OnceLock<Arc<dyn ProcessTree>>,
+    inodes: Mutex<InodeCache>,
+    files: HandleTable<OpenFile>,
+    directories: HandleTable<tokio::sync::Mutex<OpenDirectory>>,
+    ownership: Ownership,
     claims: Claims,
-    pub walks: Mutex<WalkTable>,
+    session: MountSession,
+    walks: Mutex<WalkTable>,
     positions: Mutex<RecentPositions>,
     locations: Mutex<RecentLocations>,
     live: Arc<LiveInodes>,
-    /// The ids for the next new files, and the history of the metadata in which they were reserved.
-    reserved: tokio::sync::Mutex<Option<ReservedInodes>>,
-    /// Reads and writes the temporary files, in order.
-    spill_worker: Worker,
-    memory: MemoryLimits,
+    reserved_ids: ReservedIds,
+    buffer: WriteBuffer,
+    memory: TransferMemory,
     failed: Mutex<FailedStores>,
     known_space: Mutex<KnownSpace>,
-    room: Arc<SpaceLedger>,
+    ledger: Arc<SpaceLedger>,
     merges: Mutex<MergeQueue>,
     /// If true, files can no longer be changed.
     is_stopping: AtomicBool,
 }
 
-type ReservedInodes = (Range<InodeId>, Option<History>);
-
-/// What is left of each limit in [`crate::limit`].
-struct MemoryLimits {
-    dirty: Arc<Semaphore>,
-    streams: Arc<Semaphore>,
-    storing: Semaphore,
-    reading: Semaphore,
-    writing: Arc<Semaphore>,
-    read_ahead: Arc<Semaphore>,
-    /// The number of dirty ranges of all files, a moment ago.
-    dirty_ranges: AtomicUsize,
-}
-
 impl Volume {
     pub async fn new(world: &World, client: Client, settings: MountSettings) -> Result<Arc<Volume>, MountError> {
         client.admin().who_leads().await?;
-        let (target, asked) =
-            (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
+        let target = settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into);
+        let asked = Instant::now();
         let FoundEntry { entry, rights, is_sealed, is_read_only } =
             client.tree().find_with_rights(target.clone()).await?;
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
@@ -130,16 +110,20 @@ impl Volume {
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
-        let owner = FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() };
+
         let stored_owner = match settings.is_personal {
             true => client.users().who_am_i().await?.user.settings.owner,
             false => None,
         };
-        let (mut past, mut inodes) = (PastIds::default(), InodeCache::new(settings.inode_cache_bytes));
+        let mut past = PastIds::default();
+        let mut inodes = InodeCache::new(settings.inode_cache_bytes);
         let live = LiveInodes::new(entry.in_snapshot().map_or(entry.inode(), |revision| past.id(revision)), past);
         let root = live.get_or_create(&entry, asked);
         root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed, is_read_only });
         inodes.remember(&root, 1);
+
+        let ownership = Ownership::of_process(settings.is_personal, stored_owner);
+        let buffer = WriteBuffer::new(world.scope.worker(TaskName::Spill), settings.temporary_directory.clone());
         Ok(Arc::new(Volume {
             world: world.clone(),
             settings,
@@ -147,33 +131,52 @@ impl Volume {
             kernel: OnceLock::new(),
             processes: OnceLock::new(),
             claims: Claims::new(),
+            session: MountSession::default(),
             inodes: Mutex::new(inodes),
             files: HandleTable::new(),
             directories: HandleTable::new(),
-            owner,
-            stored_owner: stored_owner.unwrap_or(owner),
-            operations: Mutex::default(),
+            ownership,
             walks: Mutex::default(),
             positions: Mutex::default(),
             locations: Mutex::default(),
             live,
             merges: Mutex::default(),
-            reserved: None.into(),
+            reserved_ids: ReservedIds::default(),
             failed: Mutex::default(),
             known_space: Mutex::default(),
-            room: Arc::default(),
+            ledger: Arc::default(),
             is_stopping: false.into(),
-            spill_worker: world.scope.worker(TaskName::Spill),
-            memory: MemoryLimits {
-                dirty: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
-                streams: Arc::new(Semaphore::new(STREAM_CHUNKS_MAX)),
-                storing: Semaphore::new(STORING_BYTES_MAX),
-                reading: Semaphore::new(REQUESTS_BYTES_MAX),
-                writing: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
-                read_ahead: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX)),
-                dirty_ranges: AtomicUsize::new(0),
-            },
+            buffer,
+            memory: TransferMemory::new(),
         }))
+    }
+
+    /// Sets the kernel's caches. Later calls do nothing.
+    pub fn connect_kernel(&self, cache: Arc<dyn KernelCache>) {
+        self.kernel.get_or_init(|| cache);
+    }
+
+    /// Sets the source of facts about processes. Later calls do nothing.
+    pub fn connect_processes(&self, processes: Arc<dyn ProcessTree>) {
+        self.processes.get_or_init(|| processes);
+    }
+
+    pub fn world(&self) -> &World {
+        &self.world
+    }
+
+    pub fn settings(&self) -> &MountSettings {
+        &self.settings
+    }
+
+    /// Returns the user of this process, who owns the inodes that have no owner.
+    pub fn owner(&self) -> FileOwner {
+        self.ownership.local()
+    }
+
+    /// Returns the tree for changes that depend on the locks of `session`.
+    pub fn tree_in(&self, session: Option<SessionId>) -> Tree {
+        self.client.tree().clone().in_session(session)
     }
 
     pub fn now(&self) -> FileTime {
@@ -181,7 +184,7 @@ impl Volume {
     }
 
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
-        WrittenBytes::receive(bytes, &self.memory.writing, &self.settings.temporary_directory)
+        self.buffer.receive(bytes)
     }
 
     pub fn mount_source(&self) -> Option<MountSource> {
@@ -202,7 +205,7 @@ impl Volume {
     /// Returns the changed files, except those that nobody can open again.
     fn unstored_files(&self) -> Vec<Arc<Inode>> {
         let mut files = self.changed_files();
-        files.retain(|inode| inode.state.lock().lifecycle.naming() != Naming::Absent);
+        files.retain(|inode| !inode.is_unreachable());
         files
     }
 
@@ -231,12 +234,10 @@ impl Volume {
             run_jobs_during(&mut jobs, self.next_round()).await;
 
             for file in self.files.all().iter().filter(|file| !file.is_direct) {
-                let mut state = file.inode.state.lock();
-                let is_due = state.has_outdated_pages() && state.kernel.is_idle(Instant::now());
-                if is_due && !state.kernel.drop_job.is_set() {
+                if let Some(flag) = file.inode.state.lock().poll_drop_job(Instant::now()) {
                     let inode = Arc::clone(&file.inode);
                     let job = async move { volume.drop_outdated_cache(&inode).await };
-                    jobs.push(state.kernel.drop_job.set_during(job));
+                    jobs.push(flag.set_during(job));
                 }
             }
         }
@@ -256,7 +257,6 @@ impl Volume {
     }
 
     fn count_dirty_ranges(&self) {
-        let count = self.changed_files().iter().map(|inode| inode.state.lock().pending.dirty.count()).sum();
-        self.memory.dirty_ranges.store(count, Ordering::Relaxed);
+        self.buffer.count_ranges(&self.changed_files());
     }
 }

@@ -17,7 +17,7 @@ use std::task::Poll;
 impl FileSystem {
     /// Returns the bytes of a range. There are fewer only at the end of the file.
     pub async fn read(&self, handle: HandleNumber, span: FileSpan) -> Result<Bytes, Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         self.volume.session_of_handle(&file, handle)?;
         self.volume.read(&file, span).await
     }
@@ -38,7 +38,7 @@ impl FileSystem {
         if bytes.len() == 0 {
             return Ok(());
         }
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         let author = self.begin_change(self.session_through(handle, &file)?);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
         let failed = |error: &Errno| self.handle_failure(handle, &file, *error);
@@ -56,14 +56,14 @@ impl FileSystem {
 
     /// Makes a file at least `size` bytes long. This reserves no space.
     pub async fn extend(&self, handle: HandleNumber, size: u64) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         let author = self.begin_change(self.session_through(handle, &file)?);
         self.volume.extend(&file, size, author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         let author = self.begin_change(self.session_through(handle, &file)?);
         self.volume.punch_hole(&file, range, author).await
     }
@@ -77,7 +77,8 @@ impl FileSystem {
         target: HandleNumber,
         offset: u64,
     ) -> Result<u32, Errno> {
-        let (source, file) = (self.volume.files.get(source)?, self.volume.files.get(target)?);
+        let source = self.volume.file(source)?;
+        let file = self.volume.file(target)?;
         let session = self.session_through(target, &file)?;
         let copied = self.volume.copy_range(&source, span, &file, offset, session).await;
         copied.inspect(|_| self.end_operation()).inspect_err(|error| self.handle_failure(target, &file, *error))
@@ -85,19 +86,19 @@ impl FileSystem {
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).
     pub async fn find_next(&self, handle: HandleNumber, offset: u64, kind: SpanKind) -> Result<u64, Errno> {
-        self.volume.find_next(&*self.volume.files.get(handle)?, offset, kind).await
+        self.volume.find_next(&*self.volume.file(handle)?, offset, kind).await
     }
 
     /// Makes all changes of a file durable and visible, for fsync(2).
     pub async fn synchronise(&self, handle: HandleNumber) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         self.volume.synchronise(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Like [`FileSystem::synchronise`] if the handle can change the file, for close(2). Releases the record locks of
     /// the process, which [`LockRequest::owner`](crate::LockRequest::owner) identifies as `owner`.
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         self.unlock_process(&file, owner).await?;
         let flushed = if file.is_writer { self.volume.flush(&file).await } else { Ok(()) };
         flushed.inspect_err(|error| self.handle_failure(handle, &file, *error))
@@ -106,7 +107,7 @@ impl FileSystem {
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
         // No program waits for this request, so supervise it as background work. Spawning would slow down each `close`.
-        let scope = &self.volume.world.scope;
+        let scope = &self.volume.world().scope;
         let mut release = pin!(self.unlock_and_release(handle));
 
         poll_fn(|context| {
@@ -117,7 +118,7 @@ impl FileSystem {
     }
 
     async fn unlock_and_release(&self, handle: HandleNumber) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         self.unlock_handle(&file, handle).await;
         let released = self.volume.release(handle).await;
         // An unlock whose program was interrupted may have found a loss meanwhile.

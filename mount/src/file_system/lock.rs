@@ -14,7 +14,7 @@ impl FileSystem {
     /// Sets who knows which processes have inherited a lock. Without it, only the process that takes a lock has it. Later calls do
     /// nothing.
     pub fn connect_processes(&self, processes: Arc<dyn ProcessTree>) {
-        self.volume.processes.get_or_init(|| processes);
+        self.volume.connect_processes(processes);
     }
 
     /// Takes, converts or releases a lock for all machines: flock(2) and fcntl_locking(2). Afterwards the file has everything that
@@ -24,7 +24,7 @@ impl FileSystem {
     /// `EAGAIN` for a conflict unless the request waits, `EDEADLK` if programs in this mount wait for each other, `ENOLCK` if
     /// there are too many locks, and `EIO` if the owner has lost a lock on this file.
     pub async fn lock(&self, handle: HandleNumber, request: LockRequest) -> Result<(), Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         let (locker, LockRequest { mode, range, waits, .. }) = (self.locker(handle, &file, &request)?, request);
         let Some(mode) = mode else { return self.unlock(&file, locker.owner, range, None).await };
         // Nothing can change a file in a snapshot. So it gets no exclusive lock, and a shared one excludes nobody.
@@ -44,7 +44,7 @@ impl FileSystem {
 
     /// Returns a lock that prevents the requested one: `F_GETLK`. The process of a lock on another machine is zero.
     pub async fn find_conflict(&self, handle: HandleNumber, request: LockRequest) -> Result<Option<Lock>, Errno> {
-        let file = self.volume.files.get(handle)?;
+        let file = self.volume.file(handle)?;
         let locker = self.locker(handle, &file, &request)?;
         let lock = locker.lock(request.range, request.mode.ok_or(Errno::INVAL)?);
         if file.inode.id.is_in_snapshots() {
@@ -91,7 +91,7 @@ impl FileSystem {
 
     /// Returns the tree for the changes of the caller.
     pub(super) fn tree(&self) -> Result<Tree, Errno> {
-        Ok(self.volume.client.tree().clone().in_session(self.session()?))
+        Ok(self.volume.tree_in(self.session()?))
     }
 
     async fn unlock(
@@ -104,7 +104,8 @@ impl FileSystem {
         if self.volume.strongest_lock(file, owner, &range) <= mode {
             return Ok(());
         }
-        let (volume, file) = (Arc::clone(&self.volume), Arc::clone(file));
+        let volume = Arc::clone(&self.volume);
+        let file = Arc::clone(file);
         self.run_to_end(async move { volume.unlock(&file, owner, range, mode).await }).await
     }
 
@@ -112,7 +113,8 @@ impl FileSystem {
         if request.range.is_empty() || request.range.end > Lock::WHOLE_FILE.end {
             return Err(Errno::INVAL);
         }
-        let (owner, number) = (LockOwner { kind: request.kind, id: request.owner }, file.inode.number());
+        let owner = LockOwner { kind: request.kind, id: request.owner };
+        let number = file.inode.number();
         Ok(Locker { owner, handle, number, process: self.caller.process, opener: file.opener })
     }
 }

@@ -18,7 +18,7 @@ pub struct CopiedRange {
 impl InodeState {
     /// Returns the revision that has the bytes of a range, unless pending changes concern it.
     pub fn revision_with(&self, span: FileSpan) -> Option<Revision> {
-        let is_unchanged = matches!(self.pending.dirty.first_part(span), (part, None) if part == span);
+        let is_unchanged = matches!(self.pending.dirty().first_part(span), (part, None) if part == span);
         self.base().filter(|_| is_unchanged).map(|base| base.info.revision())
     }
 
@@ -26,7 +26,7 @@ impl InodeState {
     pub fn plan_copy(&self, CopiedRange { source, offset, to }: CopiedRange, now: FileTime) -> Option<Commit<()>> {
         let file = &self.file()?.info;
         let attributes =
-            self.pending.attributes.then(AttributeChange { modified: Some(now), ..AttributeChange::default() });
+            self.pending.attributes().then(AttributeChange { modified: Some(now), ..AttributeChange::default() });
         // A copy that is reported as failed may still arrive. It must not replace what was written since.
         let empty = Commit::whole(CommitTarget::Inode(self.id), Expect::Revision(file.revision()), 0);
         let copy = Commit { base: Some(source), attributes, size: self.size().max(to.end()), ..empty };

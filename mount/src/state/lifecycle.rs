@@ -13,6 +13,7 @@
 //! No match in this file has a wildcard, so a new state does not compile until it has an answer to each question.
 
 use dfs_client::{FilePath, FileRevision};
+use libc::{O_ACCMODE, O_EXCL, O_WRONLY};
 use std::sync::Arc;
 
 /// Whether and how an inode is stored in the cluster. This decides where its next commit goes.
@@ -101,6 +102,17 @@ impl DraftBase {
 }
 
 impl Lifecycle {
+    /// Returns the first state of a file that open(2) creates with `flags`. A sealed file begins as a draft.
+    pub fn created(path: FilePath, flags: i32, is_sealed: bool) -> Lifecycle {
+        let is_exclusive = flags & O_EXCL != 0;
+        if is_sealed {
+            let origin = if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
+            Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
+        } else {
+            Lifecycle::New(NewFile { path, is_exclusive, is_readable: flags & O_ACCMODE != O_WRONLY })
+        }
+    }
+
     /// Returns the stored content of a file.
     pub fn content(&self) -> Option<&Arc<FileRevision>> {
         match self {
@@ -116,6 +128,19 @@ impl Lifecycle {
             Lifecycle::New(NewFile { path, .. }) | Lifecycle::Draft(Draft { path, .. }) => Naming::Pending(path),
             Lifecycle::Nameless | Lifecycle::Abandoned(_) => Naming::Absent,
         }
+    }
+
+    pub fn is_new(&self) -> bool {
+        matches!(self, Lifecycle::New(_))
+    }
+
+    pub fn is_draft(&self) -> bool {
+        matches!(self, Lifecycle::Draft(_))
+    }
+
+    /// Returns true if nobody can open the file again: it has no name, and no commit gives it one.
+    pub fn is_unreachable(&self) -> bool {
+        self.naming() == Naming::Absent
     }
 
     /// Returns true if the cluster cannot describe the file yet, so that no request about it is needed.
@@ -158,7 +183,7 @@ impl Lifecycle {
     }
 
     /// Changes what a draft expects of its name.
-    pub fn set_draft_origin(&mut self, origin: DraftOrigin) {
+    pub(super) fn set_draft_origin(&mut self, origin: DraftOrigin) {
         if let Lifecycle::Draft(draft) = self {
             draft.origin = origin;
         }
@@ -204,7 +229,7 @@ impl Lifecycle {
     }
 
     /// Handles the loss of the name under which this mount writes the file.
-    pub fn handle_unlinked(&mut self) {
+    pub(super) fn handle_unlinked(&mut self) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::New(_) => Lifecycle::Nameless,
             Lifecycle::Draft(draft) => Lifecycle::Abandoned(draft.base),

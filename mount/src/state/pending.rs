@@ -1,15 +1,45 @@
 //! The changes of a file that are not stored yet, and the calls that add to them.
 
-use super::room::SpaceReservation;
-use super::write_back::StoreSchedule;
-use super::{InodeState, OnFailure, StoreProgress};
+use super::space::SpaceReservation;
+use super::write_back::StoreStatus;
+use super::{InodeState, OnFailure};
 use crate::dirty::{DirtyBytes, DirtyRanges};
-use dfs_client::SessionId;
+use crate::limit::{REQUEST_BYTES_MAX, SPILLED_BYTES_MAX};
+use dfs_client::{FileRevision, SessionId};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::AttributeChange;
+use dfs_core::wire::metadata::{AttributeChange, EditedRange};
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A file with fewer dirty ranges is not stored early because all files together have too many.
+const DIRTY_RANGES_MIN: usize = 64;
+
+/// The kernel splits writes at multiples of this size, in bytes.
+const PAGE_BYTES: u64 = 4096;
+
+/// A change of a file that writes no bytes.
+pub enum Reshaping {
+    Truncate(u64, AttributeChange),
+    /// Makes the file at least this long.
+    Extend(u64),
+    Hole(Range<u64>),
+}
+
+/// A write whose bytes the mount has buffered or streamed.
+pub struct AcceptedWrite {
+    pub range: Range<u64>,
+    pub bytes: DirtyBytes,
+    /// The offset at which the kernel expects the bytes. An append may go elsewhere.
+    pub kernel_offset: u64,
+    /// The stored content when `range` was chosen.
+    pub base: Option<Arc<FileRevision>>,
+    pub is_append: bool,
+    /// True if the write bypassed the kernel's cache.
+    pub is_direct: bool,
+    pub author: Author,
+}
 
 /// The properties of the calling program that affect a change.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,31 +53,75 @@ pub struct Author {
 /// Changes that are not stored yet. In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call returns.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
-    pub dirty: DirtyRanges,
-    pub attributes: AttributeChange,
-    /// The temporary file.
-    pub spill: Option<Arc<File>>,
+    dirty: DirtyRanges,
+    attributes: AttributeChange,
+    spill: Option<Arc<File>>,
     /// The number of bytes that were written to the temporary file.
-    pub spilled_bytes: u64,
-    pub(super) schedule: StoreSchedule,
-    /// The number of bytes that were written since the schedule was last checked.
-    pub(super) written_bytes: u64,
-    /// A failed store that the next one must resume.
-    pub unfinished: Option<Box<StoreProgress>>,
-    /// True if the last write may be a part of an append that the kernel has split.
-    pub is_within_append: bool,
-    pub on_failure: OnFailure,
-    pub room: Option<SpaceReservation>,
+    spilled_bytes: u64,
+    pub(super) store: StoreStatus,
+    pub(super) reservation: Option<SpaceReservation>,
     /// True if the cluster has other bytes than those to which the changes apply. A commit combines them.
-    pub is_behind: bool,
-    /// True if the file was truncated to nothing, so that its stored bytes no longer matter.
-    pub replaces: bool,
-    /// False as long as all changes are writes with `O_APPEND`.
-    pub has_offsets: bool,
-    /// True if the next commit publishes a [`Draft`](super::Draft).
-    pub publishes: bool,
-    /// The session on whose locks the changes depend. They are refused once it has ended.
-    pub session: Option<SessionId>,
+    is_behind: bool,
+    replaces: bool,
+    has_offsets: bool,
+    publishes: bool,
+    session: Option<SessionId>,
+}
+
+impl PendingChanges {
+    pub fn dirty(&self) -> &DirtyRanges {
+        &self.dirty
+    }
+
+    pub(super) fn attributes(&self) -> AttributeChange {
+        self.attributes
+    }
+
+    /// Returns the temporary file for the bytes that did not fit into memory.
+    pub fn spill(&self) -> Option<Arc<File>> {
+        self.spill.clone()
+    }
+
+    /// Returns the session on whose locks the changes depend. They are refused once it has ended.
+    pub fn session(&self) -> Option<SessionId> {
+        self.session
+    }
+
+    /// Returns true if the file was truncated to nothing, so that its stored bytes no longer matter.
+    pub(super) fn replaces(&self) -> bool {
+        self.replaces
+    }
+
+    /// Returns false as long as all changes are writes with `O_APPEND`.
+    pub(super) fn has_offsets(&self) -> bool {
+        self.has_offsets
+    }
+
+    /// Returns true if the next commit publishes a [`Draft`](super::Draft).
+    pub(super) fn publishes(&self) -> bool {
+        self.publishes
+    }
+
+    /// Returns true if the changes have reached a limit, and must be stored before the next one.
+    pub fn is_full(&self, mount_has_too_many_ranges: bool) -> bool {
+        let has_too_many_ranges = mount_has_too_many_ranges && self.dirty.count() >= DIRTY_RANGES_MIN;
+        has_too_many_ranges || self.spilled_bytes >= SPILLED_BYTES_MAX || self.dirty.fills_commit()
+    }
+
+    /// Records that the cluster has other bytes than those to which the changes apply.
+    pub(super) fn fall_behind(&mut self) {
+        self.is_behind = true;
+    }
+
+    /// Records that the changes apply to the cluster's current bytes.
+    pub(super) fn catch_up(&mut self) {
+        self.is_behind = false;
+    }
+
+    /// Makes the commit clear the file's set-ID bits.
+    pub(super) fn clear_set_id(&mut self) {
+        self.attributes.clears_set_id = true;
+    }
 }
 
 impl InodeState {
@@ -63,7 +137,7 @@ impl InodeState {
     /// Records the session of a change, and whether the change clears the set-ID bits.
     ///
     /// Must be called right after each change of the bytes, so that one commit has the bytes and the mode.
-    pub fn handle_author(&mut self, author: Author) {
+    fn handle_author(&mut self, author: Author) {
         self.depend_on(author.session);
         self.pending.attributes.clears_set_id |= author.clears_set_id && self.has_changes();
     }
@@ -71,11 +145,7 @@ impl InodeState {
     /// Adds a change of attributes to the pending changes.
     pub fn handle_attributes(&mut self, change: AttributeChange, now: FileTime) {
         self.pending.attributes = self.pending.attributes.then(change);
-        self.touch(now);
-    }
-
-    pub(super) fn touch(&mut self, now: FileTime) {
-        self.touched = self.touched.max(Some(now.max(FileTime(self.changed.0.saturating_add(1)))));
+        self.attributes.touch(now);
     }
 
     fn modify(&mut self, now: FileTime) {
@@ -96,29 +166,119 @@ impl InodeState {
         self.is_frozen() || self.lifecycle.is_shared() && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
-    pub fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {
-        self.pending.written_bytes += range.end - range.start;
+    /// Returns true if both this mount and another client have changed the file, and a store should combine that now.
+    pub fn needs_combining(&self) -> bool {
+        self.pending.is_behind && self.lifecycle.is_shared() && self.store_error().is_none()
+    }
+
+    /// Returns true if the changes must be stored before a lock is released. Only `close` and `fsync` publish a draft.
+    pub fn is_guarded_by_lock(&self) -> bool {
+        self.pending.session.is_some() && !self.is_open_draft()
+    }
+
+    /// Returns the changed ranges with their offsets in the file. Those of a commit differ if it is an append.
+    pub fn edited_ranges(&self) -> Vec<EditedRange> {
+        self.pending.dirty.edited(self.base_size())
+    }
+
+    /// Makes the next commit publish the file, if it is a draft.
+    pub fn request_publication(&mut self) {
+        self.pending.publishes = self.lifecycle.is_draft();
+    }
+
+    /// Counts bytes that are about to go to the temporary file. Returns that file if it exists.
+    pub fn begin_spill(&mut self, bytes: u64) -> Option<Arc<File>> {
+        self.pending.spilled_bytes += bytes;
+        self.pending.spill()
+    }
+
+    /// Keeps the temporary file until the changes are stored.
+    pub fn handle_spilled(&mut self, file: Arc<File>) {
+        self.pending.spill = Some(file);
+    }
+
+    /// Records that an upload has taken over the written bytes.
+    pub fn handle_stream_started(&mut self) {
+        self.pending.dirty.stream();
+    }
+
+    /// Forgets the pending changes, because they were stored or dropped.
+    pub(super) fn clear_pending(&mut self) {
+        self.pending = PendingChanges::default();
+        self.attributes.clear_touch();
+    }
+
+    /// Adds a write to the pending changes. `time` is the file's new modification time.
+    pub fn add_write(&mut self, write: AcceptedWrite, time: FileTime, now: Instant) {
+        let AcceptedWrite { range, bytes, kernel_offset, base, is_append, is_direct, author } = write;
+
+        // Return to the earlier content if a lookup found appends of others while the write waited. The commit puts
+        // these bytes after theirs.
+        let has_end_moved = is_append && !self.has_changes() && self.size() != range.start;
+        if has_end_moved && let Some(base) = base {
+            self.set_content(base);
+            self.freshness.doubt_until(now);
+        }
+
+        if is_direct || range.start != kernel_offset {
+            self.outdate_pages();
+        }
+
+        let fills_request = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
+        let may_be_split = fills_request || !is_direct && range.end % PAGE_BYTES == 0;
+        self.pending.store.expect_rest_of_append(is_append && may_be_split);
+
+        self.handle_write(range, bytes, is_append, time);
+        self.handle_author(author);
+    }
+
+    /// Adds a change that writes no bytes to the pending changes.
+    pub fn reshape(&mut self, change: Reshaping, author: Author, now: FileTime) {
+        match change {
+            Reshaping::Truncate(size, attributes) => {
+                self.handle_truncate(size, now);
+                self.handle_attributes(attributes, now);
+            }
+            Reshaping::Extend(size) => self.handle_extend(size, now),
+            Reshaping::Hole(range) => self.handle_hole(range, now),
+        }
+        self.handle_author(author);
+    }
+
+    /// Like [`InodeState::reshape`], for a call that waits for the commit. The change is never retried.
+    pub fn reshape_once(&mut self, change: Reshaping, author: Author, now: FileTime) {
+        let on_failure = if self.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
+        self.reshape(change, author, now);
+        self.await_store(on_failure);
+    }
+
+    pub(super) fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {
+        self.pending.store.count_write(range.end - range.start);
         self.pending.dirty.write(range, bytes);
         self.pending.has_offsets |= !is_append;
         self.modify(now);
     }
 
-    pub fn handle_hole(&mut self, range: Range<u64>, now: FileTime) {
+    fn handle_hole(&mut self, range: Range<u64>, now: FileTime) {
         self.pending.dirty.punch(range);
         self.pending.has_offsets = true;
         self.modify(now);
     }
 
-    pub fn handle_extend(&mut self, size: u64, now: FileTime) {
+    pub(super) fn handle_extend(&mut self, size: u64, now: FileTime) {
         self.pending.dirty.extend(size);
         self.pending.has_offsets = true;
         self.modify(now);
     }
 
-    pub fn handle_truncate(&mut self, size: u64, now: FileTime) {
+    pub(super) fn handle_truncate(&mut self, size: u64, now: FileTime) {
         if size == 0 {
-            let PendingChanges { attributes, schedule, .. } = self.pending;
-            self.pending = PendingChanges { attributes, schedule, replaces: true, ..PendingChanges::default() };
+            self.pending = PendingChanges {
+                attributes: self.pending.attributes,
+                store: self.pending.store.emptied(),
+                replaces: true,
+                ..PendingChanges::default()
+            };
         }
         self.pending.dirty.truncate(size);
         self.pending.has_offsets = true;

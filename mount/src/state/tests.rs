@@ -1,11 +1,11 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
 use crate::dirty::DirtyBytes;
-use crate::limit::STREAM_BYTES_MIN;
+use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
-use dfs_core::wire::metadata::{CommitTarget, Committed, DirectoryInfo, Expect, FileOwner};
+use dfs_core::wire::metadata::{CommitTarget, Committed, DirectoryInfo, Expect, ExtendedAttributes, FileOwner};
 use rustix::io::Errno;
 use std::time::Duration;
 
@@ -55,9 +55,13 @@ pub(super) fn created(is_exclusive: bool) -> InodeState {
 fn nothing_cached_survives_another_revision_or_a_lost_inode() {
     let merged = ListEntry::File(FileInfo { extents: 1, ..info(10, 100) });
     let found = [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None].map(|found| {
-        let (state, now) = known();
-        let mut state = InodeState { handles: 1, ..state };
-        (state.handle_found(found.as_ref(), now), state.generation, state.is_confirmed(now))
+        let (mut state, now) = known();
+        state.handle_opened(false);
+        (
+            state.handle_found(found.as_ref(), now),
+            state.kernel.missed_generation().unwrap_or(0),
+            state.is_confirmed(now),
+        )
     });
     assert_eq!(
         found,
@@ -81,7 +85,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
-    assert_eq!((state.is_confirmed(now + MOMENT), state.size(), state.links), (false, 100, 2));
+    assert_eq!((state.is_confirmed(now + MOMENT), state.size(), state.links.count()), (false, 100, 2));
 }
 
 #[test]
@@ -133,7 +137,7 @@ fn an_append_after_changes_of_others_drops_the_cache() {
         state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
         state.handle_stored(Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None }, now);
-        state.generation
+        state.kernel.missed_generation().unwrap_or(0)
     });
     assert_eq!(generations, [0, 1]);
 }
@@ -166,7 +170,7 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
     let mut state = InodeState::found(&entry, now);
     let shown =
         |state: &InodeState| (state.shown_attributes().modified.0, state.shown_changed().0, state.needs_refresh(now));
-    assert_eq!((shown(&state), state.links), ((1, 10, false), 5));
+    assert_eq!((shown(&state), state.links.count()), ((1, 10, false), 5));
     state.handle_local_entry(FileTime(20), now);
     assert_eq!(shown(&state), (20, 20, false));
     state.handle_stored_entry(Some(FileTime(30)), true, now + MOMENT);
@@ -187,7 +191,7 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     assert!(!write(&mut known().0, 0));
     let (mut state, now) = known();
     assert!(write(&mut state, 100));
-    state.pending.dirty.stream();
+    state.handle_stream_started();
     state.handle_stored(Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None }, now);
     assert!(write(&mut state, 100 + STREAM_BYTES_MIN));
 }
@@ -205,12 +209,14 @@ fn extending_a_file_never_cuts_off_what_others_have_written() {
 #[test]
 fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     let (mut state, now) = known();
-    state.writers = 1;
+    state.handle_opened(true);
     state.open_version(FilePath::in_directory(InodeId::ROOT, name()));
     assert!(!state.has_changes());
     let store = |state: &mut InodeState, publishes| {
         state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
-        state.pending.publishes = publishes;
+        if publishes {
+            state.request_publication();
+        }
         let target = state.plan_commit().target;
         state.handle_stored(Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None }, now);
         target
@@ -222,8 +228,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     assert!(matches!(state.lifecycle, Lifecycle::Published(..)));
     state.handle_unlinked(now);
     assert!(matches!(store(&mut state, true), CommitTarget::Nameless(..)));
-    state.writers = 0;
-    state.end_unused_draft(now);
+    state.handle_released(true, now);
     assert!(matches!(state.lifecycle, Lifecycle::Stored(_)));
 }
 

@@ -1,7 +1,9 @@
 //! Decides when pending changes are stored although no program asks for it, and what becomes of them if a store fails.
 
-use super::{InodeState, Lifecycle, Naming, PendingChanges};
+use super::InodeState;
+use crate::dirty::DirtyRanges;
 use crate::error::StoreError;
+use crate::job::JobFlag;
 use crate::limit::{FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT};
 use dfs_client::{CommitTries, StagedUpload};
 use rustix::io::Errno;
@@ -9,7 +11,7 @@ use tokio::time::Instant;
 
 /// When the pending changes of a file are stored in the background.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum StoreSchedule {
+enum StoreSchedule {
     /// The changes are new, or there are none.
     #[default]
     Unplanned,
@@ -39,110 +41,155 @@ pub struct StoreProgress {
     pub written: Option<StagedUpload>,
 }
 
-/// The changes of a file that were dropped.
-#[derive(Clone, Copy, Debug)]
-pub struct Losses {
-    pub count: u32,
-    /// The cause of the last one.
-    pub error: Errno,
-    /// True if a new file has lost its name with its changes.
-    pub includes_name: bool,
+/// When the pending changes are stored, and what earlier tries have left. It ends with these changes.
+#[derive(Debug, Default)]
+pub struct StoreStatus {
+    schedule: StoreSchedule,
+    /// The number of bytes that were written since the schedule was last checked.
+    written_bytes: u64,
+    /// True if the last write may be a part of an append that the kernel has split.
+    is_within_append: bool,
+    /// A failed store that the next one must resume.
+    unfinished: Option<Box<StoreProgress>>,
+    on_failure: OnFailure,
 }
 
-impl Losses {
-    pub const NONE: Losses = Losses { count: 0, error: Errno::IO, includes_name: false };
+impl StoreStatus {
+    pub(super) fn count_write(&mut self, bytes: u64) {
+        self.written_bytes += bytes;
+    }
+
+    /// Records whether the rest of a split append may follow. A due store waits a moment for it.
+    pub(super) fn expect_rest_of_append(&mut self, is_expected: bool) {
+        self.is_within_append = is_expected;
+    }
+
+    /// Returns the status after the file was emptied. Only the schedule stays.
+    pub(super) fn emptied(&self) -> StoreStatus {
+        StoreStatus { schedule: self.schedule, ..StoreStatus::default() }
+    }
+}
+
+/// The state of a file's stores that outlasts each commit.
+#[derive(Debug, Default)]
+pub struct WriteBack {
+    /// Set while a job stores the changes in the background, or waits for its turn.
+    job: JobFlag,
+    /// The offset after the bytes of the last store, if they were streamed.
+    stream_end: Option<u64>,
+}
+
+impl WriteBack {
+    /// Records that these ranges were stored.
+    pub(super) fn handle_stored(&mut self, dirty: &DirtyRanges) {
+        self.stream_end = if dirty.is_streamed() { dirty.run().map(|run| run.end) } else { None };
+    }
+
+    /// Returns true if bytes at `offset` continue the stream that was stored last.
+    pub(super) fn continues_stream(&self, offset: u64) -> bool {
+        self.stream_end == Some(offset)
+    }
 }
 
 impl InodeState {
     /// Returns true if the pending changes must be stored now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Nobody else can see a nameless file.
-        if !self.has_changes() || self.lifecycle.naming() == Naming::Absent {
+        if !self.has_reachable_changes() {
             return false;
         }
         if self.is_open_draft() && self.store_error().is_none() {
             return false;
         }
-        let pending = &mut self.pending;
-        match &mut pending.schedule {
+
+        let is_sequential = self.pending.dirty().run().is_some();
+        let status = &mut self.pending.store;
+        match &mut status.schedule {
             StoreSchedule::Unplanned => {
-                pending.schedule = StoreSchedule::Waiting { since: now, due: now + STORE_DELAY };
+                status.schedule = StoreSchedule::Waiting { since: now, due: now + STORE_DELAY };
                 false
             }
             StoreSchedule::Waiting { due, .. } | StoreSchedule::Retrying { due, .. } if now < *due => false,
             StoreSchedule::Waiting { since, due } => {
-                let is_fast = std::mem::take(&mut pending.written_bytes) >= FAST_BYTES_MIN;
-                if is_fast && pending.dirty.run().is_some() && now < *since + FAST_STEP_MAX {
+                let is_fast = std::mem::take(&mut status.written_bytes) >= FAST_BYTES_MIN;
+                if is_fast && is_sequential && now < *since + FAST_STEP_MAX {
                     *due = now + STORE_POSTPONEMENT;
                     return false;
                 }
                 // An append of another client could come between two parts of one record.
-                !pending.is_within_append || now >= *due + STORE_POSTPONEMENT
+                !status.is_within_append || now >= *due + STORE_POSTPONEMENT
             }
             StoreSchedule::Retrying { .. } => true,
         }
     }
 
+    /// Returns the flag for a job that stores the pending changes, if such a job should start now.
+    pub fn poll_store_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
+        let is_due = !self.write_back.job.is_set() && self.poll_due(now);
+        is_due.then_some(&mut self.write_back.job)
+    }
+
+    /// Returns true if a commit that no program waits for may still take effect.
+    pub fn is_storing(&self) -> bool {
+        self.write_back.job.is_set() || self.is_frozen()
+    }
+
+    /// Records that a call waits for the next store, and what a failure then does to the pending changes.
+    pub fn await_store(&mut self, on_failure: OnFailure) {
+        self.pending.store.on_failure = on_failure;
+    }
+
+    /// Takes the progress of the failed store that the caller must resume.
+    pub fn resume_store(&mut self) -> Option<StoreProgress> {
+        self.pending.store.unfinished.take().map(|progress| *progress)
+    }
+
+    /// Returns true if the file's first commit may or may not have taken effect.
+    pub fn is_creation_undecided(&self) -> bool {
+        self.is_frozen() && self.lifecycle.is_local()
+    }
+
+    /// Returns true if anybody could read the changes after a retry. `is_kept` is true if they outlast the handles.
+    pub fn is_worth_retrying(&self, is_kept: bool) -> bool {
+        let has_name = !self.links.is_nameless() || self.lifecycle.is_draft();
+        self.handles.is_open() || is_kept && has_name
+    }
+
     /// Returns the error of the last store if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
-        if let StoreSchedule::Retrying { error, .. } = self.pending.schedule { Some(error) } else { None }
+        if let StoreSchedule::Retrying { error, .. } = self.pending.store.schedule { Some(error) } else { None }
     }
 
     /// Returns true if the pending changes must be stored as they are. Their commit may have taken effect, or an upload has the
     /// only copy of their bytes.
     pub fn is_frozen(&self) -> bool {
-        self.pending.unfinished.is_some()
+        self.pending.store.unfinished.is_some()
     }
 
     /// Handles a failed store. Returns true if the changes are kept for a retry. Otherwise the caller must drop them.
     pub fn handle_failed(&mut self, cause: StoreError, progress: StoreProgress, now: Instant, random: u64) -> bool {
-        let (since, failures) = match self.pending.schedule {
+        let (since, failures) = match self.pending.store.schedule {
             StoreSchedule::Retrying { since, failures, .. } => (since, failures + 1),
             StoreSchedule::Unplanned | StoreSchedule::Waiting { .. } => (now, 1),
         };
-        let (StoreError::Temporary(error), OnFailure::Retry) = (cause, self.pending.on_failure) else { return false };
-        let is_streamed = self.pending.dirty.is_streamed();
+        let (StoreError::Temporary(error), OnFailure::Retry) = (cause, self.pending.store.on_failure) else {
+            return false;
+        };
+        let is_streamed = self.pending.dirty().is_streamed();
         if is_streamed && progress.written.is_none() || now >= since + KEPT_TIME_MAX {
             return false;
         }
         let due = now + STORE_BACKOFF.after(failures, random);
-        self.pending.schedule = StoreSchedule::Retrying { since, due, failures, error };
-        self.pending.unfinished = (is_streamed || progress.tries.is_undecided()).then(|| Box::new(progress));
+        self.pending.store.schedule = StoreSchedule::Retrying { since, due, failures, error };
+        self.pending.store.unfinished = (is_streamed || progress.tries.is_undecided()).then(|| Box::new(progress));
         true
     }
 
     /// Returns true if a store that has failed with this error concerns only the call that waits for it.
     pub fn can_undo(&self, error: Errno) -> bool {
         // After `EIO` the bytes may be stored, and a program that repeats the write would append them twice.
-        self.pending.on_failure == OnFailure::Undo && (error != Errno::IO || self.pending.dirty.data_bytes() == 0)
-    }
-
-    /// Drops changes that could not be stored. They may or may not have taken effect.
-    pub fn handle_lost(&mut self, cause: StoreError, now: Instant) {
-        self.discard_changes(now);
-        (self.losses.count, self.losses.error) = (self.losses.count + 1, cause.into());
-        // Unlink a new file or a draft. Otherwise a later commit would give it its name without the lost bytes.
-        if matches!(self.lifecycle, Lifecycle::New(_)) || self.lifecycle.is_versioned() {
-            self.losses.includes_name = true;
-            self.handle_unlinked(now);
-            self.end_unused_draft(now);
-        }
-    }
-
-    /// Drops changes that no program relies on.
-    pub fn discard_changes(&mut self, now: Instant) {
-        (self.pending, self.touched) = (PendingChanges::default(), None);
-        self.generation += 1;
-        self.doubt_space(now);
-        self.expire(now);
-    }
-
-    /// Fails if changes were lost more than `known` times. Also fails if a new file has lost its name that way, because no later
-    /// write can reach that name.
-    pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
-        let is_lost =
-            self.losses.count != known || self.losses.includes_name && self.lifecycle.naming() == Naming::Absent;
-        if is_lost { Err(self.losses.error) } else { Ok(()) }
+        self.pending.store.on_failure == OnFailure::Undo
+            && (error != Errno::IO || self.pending.dirty().data_bytes() == 0)
     }
 }
 

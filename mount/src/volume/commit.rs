@@ -5,10 +5,10 @@ use crate::error::StoreError;
 use crate::inode::Inode;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::{DraftOrigin, Lifecycle, NewFile, StoreProgress};
+use crate::state::StoreProgress;
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Commit, CommitTarget, EditedRange, ListEntry};
+use dfs_core::wire::metadata::{Commit, CommitTarget, ListEntry};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -38,21 +38,22 @@ impl Volume {
     /// Commits the pending changes.
     pub(super) async fn commit(&self, inode: &Inode, progress: &mut StoreProgress) -> Result<(), StoreError> {
         let path = inode.state.lock().committed_path().cloned();
-        let touched = inode.state.lock().touched;
-        let session = inode.state.lock().pending.session;
+        let touched = inode.state.lock().attributes().touched();
+        let session = inode.pending_session();
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
         // The ctime stays what `fstat` has shown, unless it is so old that an incremental backup could miss the change.
         let recent = touched.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
         let writer = recent.map_or(writer, |time| writer.changed_at(time));
         let StoreProgress { tries, written } = progress;
-        let (was_undecided, began) = (tries.is_undecided(), Instant::now());
+        let was_undecided = tries.is_undecided();
+        let began = Instant::now();
         if recent.is_none() && !was_undecided {
             inode.state.lock().postdate_writes(self.now());
         }
         let mut change = PendingCommit { volume: self, inode, written };
         let mut outcome = Box::pin(writer.resume(&mut change, tries)).await;
         if matches!(outcome, Err(CommitError::NotReserved)) {
-            self.reserved.lock().await.take();
+            self.reserved_ids.discard().await;
             inode.state.lock().handle_not_reserved();
             outcome = Box::pin(writer.resume(&mut change, tries)).await;
         }
@@ -60,36 +61,29 @@ impl Volume {
             CommitError::NotReserved => StoreError::Final(Errno::IO),
             CommitError::Failed(error) => error,
         })?;
-        if !inode.state.lock().is_sealed {
+        if !inode.is_sealed() {
             self.plan_merge(&committed);
         }
         let created = committed.previous.is_none().then_some(committed.file.changed);
-        inode.state.lock().handle_stored(committed, Instant::now());
-        if was_undecided || inode.state.lock().is_doubted_since(began) {
-            // Expire the new state: the reply may be that of an earlier try, or older than the grant of a lock.
-            inode.state.lock().expire(Instant::now());
-        }
+        inode.state.lock().finish_store(committed, began, was_undecided, Instant::now());
         if let Some(path) = path {
-            self.record_name(EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes())), Some(inode), created);
+            let name = EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes()));
+            self.live.record_name(name, Some(inode), created);
         }
         Ok(())
     }
 }
 
 impl PendingCommit<'_> {
-    /// Returns the changed ranges with their offsets in the file. Those of a commit differ if it is an append.
-    fn written_ranges(&self) -> Vec<EditedRange> {
-        let state = self.inode.state.lock();
-        state.pending.dirty.edited(state.base_size())
-    }
-
     /// Applies the pending changes to the file that the commit would meet now.
     async fn catch_up(&self) -> Result<(), StoreError> {
         let path = self.inode.state.lock().committed_path().cloned();
         let is_new = path.is_some();
-        let target = path.map_or(FileTarget::Inode(self.inode.state.lock().id), FileTarget::Path);
+        let target = path.map_or(FileTarget::Inode(self.inode.cluster_id()), FileTarget::Path);
         let applied = match self.volume.client.tree().find(target).await? {
-            Some(ListEntry::File(found)) => self.inode.state.lock().handle_conflict(found, self.volume.stored_owner),
+            Some(ListEntry::File(found)) => {
+                self.inode.state.lock().handle_conflict(found, self.volume.ownership.stored())
+            }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
             // The name is free again.
             None if is_new => Ok(()),
@@ -101,7 +95,7 @@ impl PendingCommit<'_> {
 
     /// Lets a draft keep the mode and the owner of the version that it replaces. Another machine may have changed them.
     async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), StoreError> {
-        let path = self.inode.state.lock().lifecycle.replaced_path().cloned();
+        let path = self.inode.state.lock().lifecycle().replaced_path().cloned();
         if let Some(path) = path.filter(|_| matches!(commit.target, CommitTarget::Path(..)))
             && let Some(ListEntry::File(replaced)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
         {
@@ -128,7 +122,7 @@ impl FileChange for PendingCommit<'_> {
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
         let staged = match self.written.take() {
             Some(staged) => staged,
-            None => self.volume.upload(self.inode, &self.written_ranges()).await?,
+            None => self.volume.upload(self.inode).await?,
         };
         *self.written = Some(staged.clone());
         self.inherit(commit).await?;
@@ -141,19 +135,11 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
-        {
-            let mut state = self.inode.state.lock();
-            let origin = state.published_draft().map(|draft| draft.origin);
-            let is_exclusive = matches!(state.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. }));
-            if is_exclusive || origin == Some(DraftOrigin::CreatedExclusively) {
-                return Err(StoreError::Final(Errno::EXIST).into());
-            } else if origin.is_some() {
-                // A draft replaces any version, and takes over its mode and owner.
-                state.lifecycle.set_draft_origin(DraftOrigin::Changed);
-                return Ok(());
-            }
+        let must_catch_up = self.inode.state.lock().handle_unexpected_file().map_err(StoreError::Final)?;
+        if must_catch_up {
+            self.catch_up().await?;
         }
-        Ok(self.catch_up().await?)
+        Ok(())
     }
 
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {

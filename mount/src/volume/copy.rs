@@ -30,16 +30,17 @@ impl Volume {
         offset: u64,
         session: Option<SessionId>,
     ) -> Result<u32, Errno> {
-        let available = source.inode.state.lock().size().saturating_sub(span.offset);
+        let available = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available).min(COPIED_BYTES_MAX.into());
         // A copy is an edit of its target, and a draft must become one version.
-        if length < SHARED_BYTES_MIN || target.inode.state.lock().lifecycle.is_versioned() {
+        if length < SHARED_BYTES_MIN || target.inode.is_versioned() {
             return Err(CANNOT_SHARE);
         }
         let to = FileSpan { offset, length };
         check_size(to.end())?;
         let revision = self.stored_revision(source, FileSpan { length, ..span }).await?;
-        let (inode, range) = (&target.inode, CopiedRange { source: revision, offset: span.offset, to });
+        let inode = &target.inode;
+        let range = CopiedRange { source: revision, offset: span.offset, to };
         let mut lock = self.lock_inode(inode).await;
         target.check()?;
         if self.is_stopping() {
@@ -49,7 +50,8 @@ impl Volume {
             lock = self.store(inode, lock).await?;
         }
         // The task goes on if the caller is interrupted, so that the mount learns the result.
-        let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
+        let volume = Arc::clone(self);
+        let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_request(async move {
             let _lock = lock;
             volume.commit_copy(&inode, range, session).await
@@ -69,11 +71,12 @@ impl Volume {
 
     async fn commit_copy(&self, inode: &Inode, range: CopiedRange, session: Option<SessionId>) -> Result<(), Errno> {
         // The commit includes the pending changes.
-        let session = inode.state.lock().pending.session.or(session);
+        let session = inode.pending_session().or(session);
         let mut change = RangeCopy { volume: self, inode, range };
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
         let outcome = Box::pin(writer.write(&mut change)).await;
-        let (mut state, now) = (inode.state.lock(), Instant::now());
+        let mut state = inode.state.lock();
+        let now = Instant::now();
         // The commit may have taken effect although it is reported as failed.
         let committed = outcome.inspect_err(|_| state.expire(now))?;
         // A copy in steps uses little of its blobs at first. A merge would move the bytes that the next steps share.
@@ -82,7 +85,7 @@ impl Volume {
         }
         state.handle_stored(committed, now);
         // The kernel keeps its pages of the range if the caller was interrupted.
-        state.generation += 1;
+        state.outdate_pages();
         Ok(())
     }
 }
@@ -121,9 +124,9 @@ impl FileChange for RangeCopy<'_> {
     }
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), Errno> {
-        let target = FileTarget::Inode(self.inode.state.lock().id);
+        let target = FileTarget::Inode(self.inode.cluster_id());
         let found = self.volume.client.tree().stat(target).await.map_err(stale_errno)?;
-        self.inode.state.lock().handle_conflict(found, self.volume.owner)
+        self.inode.state.lock().handle_conflict(found, self.volume.owner())
     }
 
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), Errno> {

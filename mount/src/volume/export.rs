@@ -15,7 +15,7 @@ impl Volume {
     /// Returns the inode of a handle. Fails with `ESTALE` if it has no name below the mounted directory.
     pub async fn find_by_handle(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let id = self.live.id(number);
-        let is_in_use = |inode: &Arc<Inode>| id == self.live.root || inode.state.lock().handles > 0;
+        let is_in_use = |inode: &Arc<Inode>| id == self.live.root() || inode.is_open();
         if let Some(inode) = self.live.get(id).filter(is_in_use) {
             return Ok(inode);
         }
@@ -24,7 +24,8 @@ impl Volume {
         if let Some(Revision { inode: root, commit: CommitNumber::NOW }) = self.live.in_snapshot(id)? {
             Box::pin(self.find_by_handle(self.live.number(root.original()))).await?;
         }
-        let (tree, asked) = (self.client.tree(), Instant::now());
+        let tree = self.client.tree();
+        let asked = Instant::now();
         let found = self.request_inode(id).await?;
         let name = match &found.entry {
             Some(ListEntry::File(file)) if file.links > 0 => &file.name,
@@ -33,10 +34,9 @@ impl Volume {
         };
         // Skip the check of the path if the mount has found the inode by name: the cluster reports only one of a file's hard links.
         // Inodes in a snapshot have ids only after a lookup below the mounted directory.
-        let is_known =
-            self.live.names.lock().of(id).len() > 0 || id.is_in_snapshots() && !self.live.root.is_in_snapshots();
-        if self.live.root != InodeId::ROOT && !is_known {
-            match tree.find(FileTarget::Inode(self.live.root)).await.map_err(errno)? {
+        let is_known = self.live.name_count(id) > 0 || id.is_in_snapshots() && !self.live.root().is_in_snapshots();
+        if self.live.root() != InodeId::ROOT && !is_known {
+            match tree.find(FileTarget::Inode(self.live.root())).await.map_err(errno)? {
                 Some(ListEntry::Directory(root)) if name.as_bytes().starts_with(&root.name.prefix()) => {}
                 _ => return Err(Errno::STALE),
             }
@@ -50,7 +50,7 @@ impl Volume {
     /// Returns the parent of a directory. The mounted directory is its own parent.
     pub async fn find_parent(self: &Arc<Self>, directory: &Arc<Inode>) -> Result<Arc<Inode>, Errno> {
         self.update_attributes(directory).await?;
-        let parent = if directory.id == self.live.root { directory.id } else { self.live.parent_of(directory) };
+        let parent = if directory.id == self.live.root() { directory.id } else { self.live.parent_of(directory) };
         self.find_by_handle(self.live.number(parent)).await
     }
 }

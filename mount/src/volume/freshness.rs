@@ -6,7 +6,7 @@
 //! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are mapped. So the mount checks all
 //! open files that were read: at each lock, and once a second.
 
-use super::Volume;
+use super::{OpenFile, Volume};
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, UPDATED_FILES_MAX};
 use crate::state::{Lifecycle, Validity};
@@ -22,7 +22,7 @@ impl Volume {
     /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
     pub async fn update_attributes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_old = inode.state.lock().needs_refresh(Instant::now());
-        if is_old && inode.state.lock().lifecycle.is_local() {
+        if is_old && inode.is_local() {
             self.check_new_name(inode).await;
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
@@ -30,7 +30,7 @@ impl Volume {
             if validity == Validity::Undecided && inode.state.lock().is_expired() {
                 validity = self.refresh(inode).await?;
             }
-            if validity == Validity::Gone && inode.id != self.live.root && !inode.state.lock().awaits_return() {
+            if validity == Validity::Gone && inode.id != self.live.root() && !inode.awaits_return() {
                 return Err(Errno::STALE);
             }
         }
@@ -48,7 +48,7 @@ impl Volume {
     /// Asks whether another machine has created the name of a new file. Returns true if this is such a file, and its name is
     /// free. Errors are left to its commit.
     pub(super) async fn check_new_name(&self, inode: &Inode) -> bool {
-        let path = match &inode.state.lock().lifecycle {
+        let path = match inode.state.lock().lifecycle() {
             Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
             _ => return false,
         };
@@ -60,10 +60,7 @@ impl Volume {
 
     /// Stores a file that both this mount and another client have changed, so that it shows both changes.
     async fn combine_changes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
-        let is_behind = || {
-            let state = inode.state.lock();
-            state.pending.is_behind && state.lifecycle.is_shared() && state.store_error().is_none()
-        };
+        let is_behind = || inode.state.lock().needs_combining();
         if is_behind() {
             let lock = self.lock_inode(inode).await;
             if is_behind() {
@@ -87,32 +84,44 @@ impl Volume {
     /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
     /// the caller must not hold its lock.
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
-        let (number, generation) = (inode.number(), inode.state.lock().generation);
-        if let Some(kernel) = self.kernel.get().filter(|_| inode.state.lock().has_outdated_pages()).cloned() {
-            let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
-            let mut state = inode.state.lock();
-            state.kernel.generation = state.kernel.generation.max(generation);
+        let Some(generation) = inode.state.lock().kernel().missed_generation() else { return };
+        let Some(kernel) = self.kernel.get().cloned() else { return };
+
+        let number = inode.number();
+        let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
+        inode.state.lock().handle_pages_dropped(generation);
+    }
+
+    /// Makes the kernel write the changed pages of a handle's mappings, which it does before it drops them.
+    pub(super) async fn flush_mapping(&self, file: &OpenFile) {
+        if file.is_writer && !file.is_direct {
+            file.inode.state.lock().outdate_pages();
+            self.drop_outdated_cache(&file.inode).await;
         }
     }
 
     /// Lets all other open files show what was stored before the grant of a lock on `locked`. The lock may protect any of them.
     pub(super) async fn expire_open_files(self: &Arc<Self>, locked: &Inode) {
-        let (mut open, now, mut shown) = (self.shared_open_files(), Instant::now(), Vec::new());
+        let mut open = self.shared_open_files();
+        let now = Instant::now();
+        let mut shown = Vec::new();
         open.retain(|inode| inode.id != locked.id);
         for inode in &open {
             let mut state = inode.state.lock();
             state.handle_lock_granted(now);
-            shown.extend((state.kernel.attributes_valid_until.take() > Some(now)).then(|| inode.number()));
+            if state.revoke_kernel_attributes(now) {
+                shown.push(inode.number());
+            }
         }
         if let Some(kernel) = self.kernel.get().filter(|_| !shown.is_empty()).cloned() {
             let drop_attributes = move || shown.into_iter().for_each(|number| kernel.drop_attributes(number));
             let _ = self.world.scope.blocking(drop_attributes).await;
         }
-        open.retain(|inode| inode.state.lock().kernel.has_read);
+        open.retain(|inode| inode.state.lock().kernel().has_read());
         let unchanged = self.find_unchanged(&open).await.unwrap_or_default();
         open.retain(|inode| {
             let state = inode.state.lock();
-            !unchanged.contains(&state.id) || state.has_outdated_pages()
+            !unchanged.contains(&state.id()) || state.has_outdated_pages()
         });
         for inodes in open.chunks(UPDATED_FILES_MAX) {
             join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
@@ -126,10 +135,10 @@ impl Volume {
             let mut read = self.shared_open_files();
             read.retain(|inode| {
                 let state = inode.state.lock();
-                state.kernel.has_read && state.file().is_some()
+                state.kernel().has_read() && state.file().is_some()
             });
             let Some(unchanged) = self.find_unchanged(&read).await else { continue };
-            read.retain(|inode| !unchanged.contains(&inode.state.lock().id));
+            read.retain(|inode| !unchanged.contains(&inode.cluster_id()));
             let refresh = async |inode: &Arc<Inode>| {
                 if matches!(self.refresh(inode).await, Ok(Validity::Gone) | Err(Errno::ACCESS)) {
                     inode.state.lock().give_up_pages();
@@ -145,7 +154,7 @@ impl Volume {
     fn shared_open_files(&self) -> Vec<Arc<Inode>> {
         let open: BTreeMap<_, _> =
             self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
-        open.into_values().filter(|inode| inode.state.lock().lifecycle.is_shared()).collect()
+        open.into_values().filter(|inode| inode.is_shared()).collect()
     }
 
     /// Returns the ids of those stored files that have the same bytes in the cluster, or `None` if the cluster does not say.

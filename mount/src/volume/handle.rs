@@ -2,54 +2,19 @@
 
 use super::Volume;
 use super::read::ReadAhead;
-use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{Author, CreationRun, Draft, DraftBase, DraftOrigin, InodeState, Lifecycle, NewFile, Validity};
-use dfs_client::{InodeId, Right, Rights};
+use crate::state::{Author, InodeState, Lifecycle, SpaceEstimate, Validity};
+use dfs_client::{Right, Rights};
 use dfs_core::id::History;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
-use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
-use parking_lot::Mutex;
+use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
-
-/// Open files or directories, by the numbers that the kernel uses for them.
-pub struct HandleTable<T>(Mutex<BTreeMap<u64, Arc<T>>>);
-
-impl<T> HandleTable<T> {
-    pub fn new() -> HandleTable<T> {
-        HandleTable(Mutex::default())
-    }
-
-    pub fn insert(&self, open: T) -> HandleNumber {
-        let mut handles = self.0.lock();
-        let number = handles.last_key_value().map_or(1, |(last, _)| last + 1);
-        handles.insert(number, Arc::new(open));
-        HandleNumber(number)
-    }
-
-    pub fn get(&self, handle: HandleNumber) -> Result<Arc<T>, Errno> {
-        self.0.lock().get(&handle.0).cloned().ok_or(Errno::BADF)
-    }
-
-    pub fn remove(&self, handle: HandleNumber) {
-        self.0.lock().remove(&handle.0);
-    }
-
-    pub fn count(&self) -> usize {
-        self.0.lock().len()
-    }
-
-    pub fn all(&self) -> Vec<Arc<T>> {
-        self.0.lock().values().cloned().collect()
-    }
-}
 
 /// One result of `open`.
 pub struct OpenFile {
@@ -77,16 +42,15 @@ impl OpenFile {
         let mut state = inode.state.lock();
         let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
         let is_direct = flags & O_ACCMODE == O_WRONLY && (flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0);
-        state.handles += 1;
-        state.writers += u32::from(is_writer);
-        state.room.take_if(|_| is_writer);
+        state.handle_opened(is_writer);
+
         OpenFile {
             inode: Arc::clone(inode),
             is_writer,
             is_direct,
             is_mapped: false.into(),
             opener: 0,
-            losses: state.losses.count,
+            losses: state.loss_count(),
             history,
             has_lost_revision: false.into(),
             read_ahead: Default::default(),
@@ -111,13 +75,7 @@ fn needed_rights(flags: i32) -> Rights {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        let mut state = self.inode.state.lock();
-        state.handles -= 1;
-        state.writers -= u32::from(self.is_writer);
-        state.end_unused_draft(Instant::now());
-        if state.handles == 0 {
-            state.forget_extents();
-        }
+        self.inode.state.lock().handle_released(self.is_writer, Instant::now());
     }
 }
 
@@ -131,36 +89,26 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
-        if parent.state.lock().awaits_return() {
+        if parent.awaits_return() {
             return Err(Errno::NOENT);
         }
-        let (is_key, name) = (name.to_str().is_some(), EntryName::new(parent.id, name));
-        let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
-        let (path, is_sealed) = (name.path()?, parent.state.lock().is_sealed);
+        let is_key = name.to_str().is_some();
+        let name = EntryName::new(parent.id, name);
+        let path = name.path()?;
+        let is_sealed = parent.is_sealed();
         // A bucket with versioning has only regular files, and their names are UTF-8.
         if is_sealed && !(is_key && attributes.file_type == FileType::Regular) {
             return Err(Errno::PERM);
         }
-        let lifecycle = if is_sealed {
-            let origin = if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
-            Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
-        } else {
-            Lifecycle::New(NewFile { path, is_exclusive, is_readable })
-        };
-        let (id, now) = (self.reserve_id().await?, Instant::now());
-        let mut state = InodeState::new(id, lifecycle, attributes, now);
-        state.inherit_acl(&parent.state.lock());
-        (state.parent, state.is_sealed) = (parent.id, is_sealed);
-        state.rights = parent.state.lock().rights;
-        let inode = self.live.create(state);
-        self.live.names.lock().insert(name, id, now);
-        parent.state.lock().handle_local_entry(attributes.modified, now);
-        let file = OpenFile::new(&inode, flags | O_CREAT, self.client.history());
-        let last = std::mem::replace(&mut parent.state.lock().creation, CreationRun::Created(now));
-        if let CreationRun::Asked(room) = last {
-            inode.state.lock().room = Some(room);
-        }
-        Ok(file)
+
+        let id = self.reserved_ids.take(&self.client).await?;
+        let now = Instant::now();
+        let mut state = InodeState::new(id, Lifecycle::created(path, flags, is_sealed), attributes, now);
+        state.handle_created_in(parent.id, &parent.state.lock());
+        let inode = self.live.create_named(name, state, now);
+
+        let space = parent.state.lock().handle_file_created(attributes.modified, now);
+        Ok(self.open_created(&inode, flags | O_CREAT, space))
     }
 
     /// Creates a file without a name: `O_TMPFILE`. The cluster gets it when it is linked, or when memory runs short.
@@ -171,31 +119,37 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
-        if parent.state.lock().is_sealed {
+        if parent.is_sealed() {
             // The file could not be linked. After this error, programs use a file with a name.
             return Err(Errno::OPNOTSUPP);
         }
-        let mut state = InodeState::new(self.reserve_id().await?, Lifecycle::Nameless, attributes, Instant::now());
-        state.inherit_acl(&parent.state.lock());
-        (state.links, state.parent, state.rights) = (0, parent.id, parent.state.lock().rights);
-        let (room, file) =
-            (self.space_in(parent).await?, OpenFile::new(&self.live.create(state), flags, self.client.history()));
-        // Reuse the directory's room, so that writes need not ask for it. If they are lost, the file cannot be linked.
-        file.inode.state.lock().room = room;
-        Ok(file)
+
+        let id = self.reserved_ids.take(&self.client).await?;
+        let mut state = InodeState::new(id, Lifecycle::Nameless, attributes, Instant::now());
+        state.handle_created_in(parent.id, &parent.state.lock());
+
+        // Reuse the directory's estimate, so that writes need not ask. If they are lost, the file cannot be linked.
+        let space = self.space_in(parent).await?;
+        Ok(self.open_created(&self.live.create(state), flags, space))
     }
 
-    /// Returns the id for a new file.
-    async fn reserve_id(&self) -> Result<InodeId, Errno> {
-        let mut reserved = self.reserved.lock().await;
-        // A recovery ends all reservations. The lookup before a `create` has shown whether there was one.
-        let history = self.client.history();
-        let ids = match reserved.take().filter(|(ids, reserved_in)| !ids.is_empty() && *reserved_in == history) {
-            Some((ids, _)) => ids,
-            None => self.client.tree().reserve_inodes().await.map_err(errno)?,
-        };
-        *reserved = Some((InodeId(ids.start.0 + 1)..ids.end, history));
-        Ok(ids.start)
+    /// Opens a file that was just created. Its first writes rely on `space`, if there is an estimate.
+    fn open_created(&self, inode: &Arc<Inode>, flags: i32, space: Option<SpaceEstimate>) -> OpenFile {
+        let file = OpenFile::new(inode, flags, self.client.history());
+        if let Some(estimate) = space {
+            inode.state.lock().adopt_space(estimate);
+        }
+        file
+    }
+
+    /// Returns a new handle for an open file. It is valid until [`Volume::release`].
+    pub fn add_handle(&self, file: OpenFile) -> HandleNumber {
+        self.files.insert(file)
+    }
+
+    /// Returns a handle's open file, or fails with `EBADF`.
+    pub fn file(&self, handle: HandleNumber) -> Result<Arc<OpenFile>, Errno> {
+        self.files.get(handle)
     }
 
     /// Opens a file with everything that any client has stored in it until now.
@@ -233,7 +187,7 @@ impl Volume {
 
     /// Like [`Volume::drop_outdated_cache`] after a change through `file`, if any handle uses the cache.
     pub async fn update_cache(&self, file: &OpenFile) {
-        if !file.is_direct || file.inode.state.lock().handles > 1 {
+        if !file.is_direct || file.inode.state.lock().handles().has_several() {
             self.drop_outdated_cache(&file.inode).await;
         }
     }
@@ -248,7 +202,7 @@ impl Volume {
         for name in self.live.new_files(directory.id) {
             let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
             let lock = self.lock_inode(&inode).await;
-            if matches!(inode.state.lock().lifecycle, Lifecycle::New(_)) {
+            if inode.state.lock().lifecycle().is_new() {
                 drop(self.store_early(&inode, lock).await?);
             }
         }
@@ -264,7 +218,7 @@ impl Volume {
         let began = Instant::now();
         let lock = self.lock_inode(&file.inode).await;
         // Each program that has waited for a failing store would otherwise add its own timeout.
-        let failed = file.inode.state.lock().store_error().filter(|_| began.elapsed() >= self.settings.timeout);
+        let failed = file.inode.store_error().filter(|_| began.elapsed() >= self.settings.timeout);
         let store = async move { self.store(&file.inode, failed.map_or(Ok(lock), Err)?).await.map(drop) };
         let stored = store.await;
         self.update_cache(file).await;
@@ -278,14 +232,14 @@ impl Volume {
         if file.is_writer {
             let lock = self.lock_inode(&file.inode).await;
             // The kernel sends this request late. Pending changes may be those of the next program that has opened the file.
-            let is_last = file.inode.state.lock().writers == 1;
-            let is_retried = file.inode.state.lock().store_error().is_some();
+            let is_last = file.inode.state.lock().handles().has_single_writer();
+            let is_retried = file.inode.store_error().is_some();
             if !is_retried && (is_last || file.is_mapped.load(Ordering::Relaxed)) {
                 drop(self.store(&file.inode, lock).await);
             }
         }
         self.files.remove(handle);
-        self.keep_after_close(&file.inode);
+        self.failed.lock().keep_if_changed(&file.inode);
         Ok(())
     }
 }

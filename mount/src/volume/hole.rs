@@ -13,7 +13,7 @@ use std::sync::Arc;
 impl Volume {
     /// Returns the offset of the first byte of this kind from `offset` on. The end of the file counts as a hole.
     pub async fn find_next(self: &Arc<Self>, file: &OpenFile, offset: u64, kind: SpanKind) -> Result<u64, Errno> {
-        let size = file.inode.state.lock().size();
+        let size = file.inode.size();
         if offset >= size {
             return Err(Errno::NXIO);
         }
@@ -23,7 +23,7 @@ impl Volume {
             return Ok(found.unwrap_or(size));
         }
         let skipped = FileSpan::from(offset..found.unwrap_or(size));
-        let may_be_mapped = skipped.length > 0 && file.inode.state.lock().writers > 0;
+        let may_be_mapped = skipped.length > 0 && file.inode.state.lock().handles().has_writers();
         let Some(kernel) = self.kernel.get().filter(|_| may_be_mapped).cloned() else {
             return found.ok_or(Errno::NXIO);
         };
@@ -38,7 +38,7 @@ impl Volume {
             file.check_readable()?;
             let ((part, bytes), base) = {
                 let state = file.inode.state.lock();
-                (state.pending.dirty.first_part(rest), state.base().cloned())
+                (state.pending().dirty().first_part(rest), state.base().cloned())
             };
             let found = match (bytes, base) {
                 (None, Some(base)) => self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?,

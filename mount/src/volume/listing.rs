@@ -55,9 +55,26 @@ impl OpenDirectory {
 
 impl Volume {
     pub fn open_directory(&self, inode: Arc<Inode>, thread: u32) -> HandleNumber {
-        let (new_files, page, asked, walk) = (Vec::new(), Vec::new(), Instant::now(), Walk::begin(thread));
-        self.directories
-            .insert(OpenDirectory { inode, walk, new_files, page, start: None, next: 0, asked, after: None }.into())
+        let directory = OpenDirectory {
+            inode,
+            walk: Walk::begin(thread),
+            new_files: Vec::new(),
+            page: Vec::new(),
+            start: None,
+            next: 0,
+            asked: Instant::now(),
+            after: None,
+        };
+        self.directories.insert(directory.into())
+    }
+
+    /// Returns a handle's open directory, or fails with `EBADF`.
+    pub fn directory(&self, handle: HandleNumber) -> Result<Arc<tokio::sync::Mutex<OpenDirectory>>, Errno> {
+        self.directories.get(handle)
+    }
+
+    pub fn release_directory(&self, handle: HandleNumber) {
+        self.directories.remove(handle);
     }
 
     /// Gets the page with the entry after a position, or an empty one if there are no more.
@@ -135,20 +152,21 @@ impl Volume {
     /// Gives entries of the page to the kernel, until `add` returns true because it had no room. `add` gets the
     /// position after the entry, the name and the entry.
     pub fn list(&self, directory: &OpenDirectory, mut add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
-        let (parent, now) = (&directory.inode, Instant::now());
-        let is_outdated = parent.state.lock().entry_changed >= Some(directory.asked);
+        let parent = &directory.inode;
+        let now = Instant::now();
+        let is_outdated = parent.state.lock().is_listing_outdated(directory.asked);
         for ListedName { position, name, entry } in self.entries(directory) {
             let entry = entry.as_ref();
             let named = EntryName::new(parent.id, name);
             let inode = match (name.as_bytes(), entry) {
                 (b"." | b"..", _) => Some(Arc::clone(parent)),
                 (_, None) => self.live.named(&named),
-                (_, entry) => self.enter(&named, entry, directory.asked),
+                (_, entry) => self.live.enter(&named, entry, directory.asked),
             };
             let Some(inode) = inode else { continue };
             let mut attributes = self.attributes(&inode);
             // The kernel uses only the number of this entry.
-            if name == ".." && parent.id != self.live.root {
+            if name == ".." && parent.id != self.live.root() {
                 attributes.number = self.live.number(self.live.parent_of(parent));
             }
             let is_cached = !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
@@ -162,7 +180,7 @@ impl Volume {
                 return;
             }
             if let Some(walk) = &directory.walk {
-                self.live.names.lock().handle_listed(&named, walk);
+                self.live.handle_listed(&named, walk);
             }
             if !matches!(name.as_bytes(), b"." | b"..") {
                 self.inodes.lock().remember(&inode, 1);
@@ -174,7 +192,7 @@ impl Volume {
     fn entries<'d>(&self, directory: &'d OpenDirectory) -> impl Iterator<Item = &'d ListedName> {
         let OpenDirectory { inode, page, next, asked, .. } = directory;
         page[*next..].iter().filter(|listed| match (EntryName::new(inode.id, &listed.name), &listed.entry) {
-            (name, Some(entry)) => !self.is_obsolete(&name, entry, *asked),
+            (name, Some(entry)) => !self.live.is_obsolete(&name, entry, *asked),
             (name, None) => listed.position <= 2 || self.live.named(&name).is_some(),
         })
     }

@@ -3,18 +3,16 @@
 //! The changes of the locks of one file run in order. If one is interrupted or fails, the cluster may have more locks than the
 //! table. The file is then *unsettled*, until [`session`](super::session) has sent the table's claim again.
 
-use super::session::ClaimedFile;
 use super::{OpenFile, Volume};
+use crate::claims::ClaimedFile;
 use crate::error::errno;
-use crate::interface::{HandleNumber, InodeNumber};
+use crate::interface::HandleNumber;
 use crate::limit::{FLOCK_RELEASE_TIME, LOCK_BACKOFF, SESSION_TRIES_MAX};
-use crate::lock_table::{ClaimState, Holding, LockOwner, LockTable, Locker};
+use crate::lock_table::{LockOwner, Locker};
 use crate::state::Validity;
 use dfs_client::{FileInfo, InodeId, SessionId};
 use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, ListEntry, Lock, LockKind, LockMode};
-use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -23,15 +21,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 enum Blocker {
     Local(LockOwner),
     Remote,
-}
-
-/// An owner that waits for a lock in this mount.
-struct LocalWait<'t>(&'t Mutex<LockTable>, LockOwner);
-
-impl Drop for LocalWait<'_> {
-    fn drop(&mut self) {
-        self.0.lock().end_wait(self.1);
-    }
 }
 
 impl Volume {
@@ -44,32 +33,30 @@ impl Volume {
         waits: bool,
     ) -> Result<(), Errno> {
         // A draft becomes another inode with each store, and locks belong to one.
-        if file.inode.state.lock().lifecycle.is_versioned() {
+        if file.inode.is_versioned() {
             return Err(Errno::NOLCK);
         }
         // Otherwise two mounts that create the same name would lock different files.
-        if file.inode.state.lock().lifecycle.is_local() {
+        if file.inode.is_local() {
             self.store_locked(&file.inode).await?;
             file.check()?;
         }
-        let (claimed, table) = (self.claims.file(&file.inode), &self.claims.table);
+
+        let claimed = self.claims.file(&file.inode);
         // The kernel releases an `flock` after `close` has returned. The other machine may just be doing that.
         let mut grace = (lock.kind == LockKind::Flock).then_some(FLOCK_RELEASE_TIME);
         loop {
-            let released = claimed.released.notified();
+            let released = claimed.next_release();
             match self.try_lock(file, &claimed, locker, lock).await? {
                 None => return Ok(()),
                 Some(Blocker::Local(holder)) if waits => {
-                    if !table.lock().begin_wait(locker.owner, claimed.id, holder) {
-                        return Err(Errno::DEADLK);
-                    }
-                    let _wait = LocalWait(table, locker.owner);
+                    let _wait = self.claims.begin_local_wait(claimed.id(), locker.owner, holder)?;
                     released.await;
                 }
-                Some(Blocker::Remote) if waits => self.wait_for_cluster(claimed.id, lock).await?,
+                Some(Blocker::Remote) if waits => self.wait_for_cluster(claimed.id(), lock).await?,
                 Some(Blocker::Remote) => {
                     let deadline = Instant::now() + grace.take().ok_or(Errno::AGAIN)?;
-                    timeout_at(deadline, self.wait_for_cluster(claimed.id, lock)).await.or(Err(Errno::AGAIN))??;
+                    timeout_at(deadline, self.wait_for_cluster(claimed.id(), lock)).await.or(Err(Errno::AGAIN))??;
                 }
                 Some(Blocker::Local(_)) => return Err(Errno::AGAIN),
             }
@@ -83,14 +70,15 @@ impl Volume {
         locker: Locker,
         lock: &Lock,
     ) -> Result<Option<Blocker>, Errno> {
-        let (id, table, _order) = (claimed.id, &self.claims.table, claimed.order.lock().await);
+        let id = claimed.id();
+        let _turn = claimed.take_turn().await;
         if self.has_failed() {
             return Err(Errno::IO);
         }
 
-        if let Some((holder, _)) = table.lock().conflict(id, locker.owner, lock) {
+        if let Some((holder, _)) = self.claims.local_conflict(id, locker.owner, lock) {
             return Ok(Some(Blocker::Local(holder)));
-        } else if table.lock().holding(id, locker.owner).is_some_and(|holding| holding.covers(lock)) {
+        } else if self.claims.covers(id, locker.owner, lock) {
             // Only the cluster knows whether the owner still has that lock.
             self.expire_open_files(&file.inode).await;
             return self.confirm_session().await.map(|()| None);
@@ -98,23 +86,17 @@ impl Volume {
         self.store_locked(&file.inode).await?;
         self.store_before_release(claimed).await?;
         for _ in 0..SESSION_TRIES_MAX {
-            let session = self.session().await?;
-            if table.lock().holding(id, locker.owner).is_some_and(Holding::is_lost) {
+            let session = self.session.get_or_open(&self.client, &self.settings).await?;
+            if self.claims.has_lost(id, locker.owner) {
                 break;
             }
-            let (was, claim) = {
-                let mut table = table.lock();
-                let was = table.state(id);
-                table.unsettle(id, ClaimState::Unsettled);
-                (was, table.claim_with(id, locker, lock))
-            };
-            let (before, asked) = (table.lock().claim(id), Instant::now());
-            match self.unless_ended(&session, session.claim(id, claim.clone()).await)? {
+
+            let attempt = self.claims.begin_attempt(id, locker, lock);
+            let asked = Instant::now();
+            match self.unless_ended(&session, session.claim(id, attempt.claim()).await)? {
                 None => {}
                 Some(ClaimOutcome::Conflict) => {
-                    if was == ClaimState::Settled {
-                        table.lock().handle_claimed(id, before.as_deref());
-                    }
+                    self.claims.handle_refused(attempt);
                     return Ok(Some(Blocker::Remote));
                 }
                 Some(ClaimOutcome::Granted(found)) => {
@@ -124,10 +106,8 @@ impl Volume {
                     }
                     self.catch_up_locked(file, found, asked).await?;
                     self.expire_open_files(&file.inode).await;
-                    if self.claims.session_id() == Some(session.id()) {
-                        let mut table = table.lock();
-                        table.raise(id, locker, lock);
-                        table.handle_claimed(id, claim.as_deref());
+                    if self.session.is_current(&session) {
+                        self.claims.handle_granted(attempt, locker, lock);
                         return Ok(None);
                     }
                 }
@@ -143,15 +123,13 @@ impl Volume {
         found: Option<Box<FileInfo>>,
         asked: Instant,
     ) -> Result<(), Errno> {
-        let (inode, entry) = (&file.inode, found.map(|info| ListEntry::File(*info)));
-        let validity = inode.state.lock().handle_found(entry.as_ref(), asked);
-        // A request that is still running may have been served before the grant.
+        let inode = &file.inode;
+        let entry = found.map(|info| ListEntry::File(*info));
+
+        let validity = inode.state.lock().handle_locked(entry.as_ref(), asked, Instant::now());
         match validity {
-            Validity::Current => inode.state.lock().known_since = Instant::now(),
-            Validity::Undecided => {
-                inode.state.lock().expire(Instant::now());
-                self.confirm(inode).await?;
-            }
+            Validity::Current => {}
+            Validity::Undecided => self.confirm(inode).await?,
             Validity::Gone => return Err(Errno::STALE),
         }
         self.drop_outdated_cache(inode).await;
@@ -161,10 +139,10 @@ impl Volume {
     /// Waits until no other session has a conflicting lock.
     async fn wait_for_cluster(&self, inode: InodeId, lock: &Lock) -> Result<(), Errno> {
         for tries in 1..u32::MAX {
-            let request = FindConflict { session: self.claims.session_id(), inode, lock: lock.clone(), waits: true };
+            let request = FindConflict { session: self.session.id(), inode, lock: lock.clone(), waits: true };
             // A busy leader does not hold the request.
             let next = Instant::now() + LOCK_BACKOFF.after(tries, self.world.entropy.number());
-            let waiting = self.claims.waiting.acquire().await;
+            let waiting = self.claims.begin_remote_wait().await;
             if self.client.sessions().find_conflict(&request).await.map_err(errno)?.is_none() {
                 break;
             }
@@ -176,11 +154,11 @@ impl Volume {
 
     /// Returns a lock that prevents this one. The process of a lock on another machine is zero.
     pub async fn find_conflict(&self, file: &OpenFile, owner: LockOwner, lock: Lock) -> Result<Option<Lock>, Errno> {
-        let inode = file.inode.state.lock().id;
-        if let Some((_, local)) = self.claims.table.lock().conflict(inode, owner, &lock) {
+        let inode = file.inode.cluster_id();
+        if let Some((_, local)) = self.claims.local_conflict(inode, owner, &lock) {
             return Ok(Some(local));
         }
-        let request = FindConflict { session: self.claims.session_id(), inode, lock, waits: false };
+        let request = FindConflict { session: self.session.id(), inode, lock, waits: false };
         let remote = self.client.sessions().find_conflict(&request).await.map_err(errno)?;
         Ok(remote.map(|lock| Lock { process: 0, ..lock }))
     }
@@ -196,18 +174,19 @@ impl Volume {
         range: Range<u64>,
         mode: Option<LockMode>,
     ) -> Result<(), Errno> {
-        let (claimed, table) = (self.claims.file(&file.inode), &self.claims.table);
-        let _order = claimed.order.lock().await;
-        let held = table.lock().holding(claimed.id, owner).map(|holding| (holding.locker, holding.strongest(&range)));
-        let Some((locker, strongest)) = held.filter(|(_, strongest)| *strongest > mode) else { return Ok(()) };
-        let session = self.claims.session_id();
-        if strongest == Some(LockMode::Exclusive) && file.is_writer && !file.is_direct {
-            // The kernel writes the changed pages of mappings before it drops them.
-            file.inode.state.lock().generation += 1;
-            self.drop_outdated_cache(&file.inode).await;
+        let claimed = self.claims.file(&file.inode);
+        let _turn = claimed.take_turn().await;
+        let Some((strongest, locker)) = self.claims.strongest(claimed.id(), owner, &range) else { return Ok(()) };
+        if Some(strongest) <= mode {
+            return Ok(());
         }
-        table.lock().lower(claimed.id, owner, range, mode);
-        claimed.released.notify_waiters();
+
+        let session = self.session.id();
+        if strongest == LockMode::Exclusive {
+            self.flush_mapping(file).await;
+        }
+        self.claims.release(&claimed, owner, range, mode);
+
         let released = async {
             self.store_locked(&file.inode).await?;
             self.settle(&claimed).await
@@ -216,68 +195,31 @@ impl Volume {
         if released == Err(Errno::IO) {
             self.record_failure(session);
         }
-        if self.claims.session_id() != session && self.files.get(locker.handle).is_ok() {
-            table.lock().record_loss(claimed.id, locker);
+        if self.session.id() != session && self.files.get(locker.handle).is_ok() {
+            self.claims.record_loss(claimed.id(), locker);
         }
         released
     }
 
     /// Returns the strongest lock of an owner in a range.
     pub fn strongest_lock(&self, file: &OpenFile, owner: LockOwner, range: &Range<u64>) -> Option<LockMode> {
-        let id = file.inode.state.lock().id;
-        self.claims.table.lock().holding(id, owner)?.strongest(range)
+        self.claims.strongest(file.inode.cluster_id(), owner, range).map(|(mode, _)| mode)
     }
 
     /// Handles a `close` by the lockers that `closes` selects: forgets their lost locks, and returns those that have others.
     pub fn close_lockers(&self, file: &OpenFile, closes: impl Fn(&Locker) -> bool) -> Vec<LockOwner> {
-        let (id, mut table) = (file.inode.state.lock().id, self.claims.table.lock());
-        let mut owners: Vec<_> = table.of_file(id).map(|it| it.locker).filter(closes).map(|it| it.owner).collect();
-        owners.iter().for_each(|owner| table.forget_lost(id, *owner));
-        owners.retain(|owner| table.holding(id, *owner).is_some());
-        owners
+        self.claims.close_lockers(file.inode.cluster_id(), closes)
     }
 
     /// Returns the session on whose locks the changes of a process depend. Fails if the process has lost a lock.
-    ///
-    /// A process has the locks that it has taken, and each `flock` whose descriptor it has inherited.
     pub fn session_of_process(&self, process: u32) -> Result<Option<SessionId>, Errno> {
-        let table = &self.claims.table;
-        // The kernel reports process 0 for all programs outside of the mount's PID namespace. Only their handles are fenced.
-        if process == 0 || table.lock().is_empty() {
-            return Ok(None);
-        }
-        let mut losses: BTreeMap<InodeNumber, bool> = BTreeMap::new();
-        for holding in table.lock().of_process(process).filter(|holding| holding.locker.process == process) {
-            *losses.entry(holding.locker.number).or_default() |= holding.is_lost();
-        }
-        if let Some(processes) = self.processes.get() {
-            // For each file, the nearest ancestor counts.
-            for ancestor in std::iter::once(process).chain(processes.ancestors(process)) {
-                let flocks = |holding: &Holding| {
-                    (holding.locker.owner.kind == LockKind::Flock).then(|| (holding.locker.number, holding.is_lost()))
-                };
-                let flocks: Vec<_> = table.lock().of_process(ancestor).filter_map(flocks).collect();
-                for (number, is_lost) in flocks {
-                    if !losses.contains_key(&number) && processes.has_open(process, number) {
-                        losses.insert(number, is_lost);
-                    }
-                }
-            }
-        }
-        match losses.into_values().max() {
-            Some(true) => Err(Errno::IO),
-            Some(false) => Ok(self.claims.session_id()),
-            None => Ok(None),
-        }
+        let has_locks = self.claims.check_process(process, self.processes.get())?;
+        Ok(if has_locks { self.session.id() } else { None })
     }
 
     /// Returns the session on whose locks a read or write through a handle depends. Fails if the handle has lost a lock.
     pub fn session_of_handle(&self, file: &OpenFile, handle: HandleNumber) -> Result<Option<SessionId>, Errno> {
-        let (id, table) = (file.inode.state.lock().id, self.claims.table.lock());
-        if table.of_file(id).any(|holding| holding.locker.handle == handle && holding.is_lost()) {
-            return Err(Errno::IO);
-        }
-        let is_locked = table.of_file(id).any(|holding| !holding.is_lost());
-        Ok(self.claims.session_id().filter(|_| is_locked))
+        let has_locks = self.claims.check_handle(file.inode.cluster_id(), handle)?;
+        Ok(if has_locks { self.session.id() } else { None })
     }
 }

@@ -5,11 +5,10 @@
 
 use super::Volume;
 use crate::job::run_jobs_during;
-use crate::limit::{MERGE_BACKOFF, MERGE_TRIES_MAX, MERGES_MAX, MERGES_WAIT_MAX, MERGES_WAITING_MAX};
+use crate::limit::{MERGE_BACKOFF, MERGE_TRIES_MAX, MERGES_WAIT_MAX};
 use dfs_client::{FileMerge, InodeId};
 use dfs_core::wire::metadata::Committed;
 use futures_util::stream::FuturesUnordered;
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,41 +16,6 @@ use tokio::time::{sleep, timeout};
 
 /// How often the end of a mount checks whether merges are left.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The merges of a mount. A file has at most one that runs, and one that waits.
-#[derive(Default)]
-pub struct MergeQueue {
-    waiting: BTreeMap<InodeId, FileMerge>,
-    running: BTreeSet<InodeId>,
-    /// The file whose merge has started last. Files take turns in the order of their ids.
-    last: Option<InodeId>,
-}
-
-impl MergeQueue {
-    fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.running.is_empty()
-    }
-
-    fn add(&mut self, id: InodeId, merge: FileMerge) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
-            waiting.add(merge);
-        } else if self.waiting.len() < MERGES_WAITING_MAX {
-            self.waiting.insert(id, merge);
-        }
-    }
-
-    /// Returns the next merge, if one can start.
-    fn start(&mut self) -> Option<(InodeId, FileMerge)> {
-        if self.running.len() >= MERGES_MAX {
-            return None;
-        }
-        let ready = self.waiting.keys().copied().filter(|id| !self.running.contains(id));
-        let id = ready.min_by_key(|id| (Some(*id) <= self.last, *id))?;
-        self.running.insert(id);
-        self.last = Some(id);
-        self.waiting.remove_entry(&id)
-    }
-}
 
 impl Volume {
     /// Queues the merge that a commit calls for.
@@ -64,7 +28,7 @@ impl Volume {
     /// Runs the queued merges.
     pub(super) async fn run_merges(self: Arc<Self>) -> Infallible {
         // Forget the merges that a panic has cancelled.
-        self.merges.lock().running.clear();
+        self.merges.lock().forget_running();
         let mut jobs = FuturesUnordered::new();
 
         loop {
@@ -105,7 +69,7 @@ impl Volume {
                     Err(_) => sleep(MERGE_BACKOFF.after(failures, self.world.entropy.number())).await,
                 }
             }
-            self.merges.lock().running.remove(&id);
+            self.merges.lock().finish(id);
             next = self.next_merge();
         }
     }

@@ -4,10 +4,8 @@ use super::Volume;
 use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
-use crate::state::Lifecycle;
 use dfs_client::{ClientError, FileTarget, Tree};
 use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{BucketRefusal, ExchangeNames, FileAttributes, ListEntry, MoveName, MovedName};
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -25,11 +23,10 @@ impl Volume {
         let name = EntryName::new(parent.id, name);
         let made = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
         let inode = self.live.get_or_create(&ListEntry::Directory(made), Instant::now());
-        let rights = parent.state.lock().rights;
-        let is_sealed = parent.state.lock().is_sealed;
-        inode.state.lock().rights = rights;
-        inode.state.lock().is_sealed = is_sealed;
-        self.record_name(name, Some(&inode), None);
+
+        let access = parent.access();
+        inode.state.lock().inherit_access(access, access.is_sealed());
+        self.live.record_name(name, Some(&inode), None);
         Ok(inode)
     }
 
@@ -43,17 +40,15 @@ impl Volume {
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
         let _lock = self.store_whole(inode).await?;
-        let (id, is_first) = {
-            let state = inode.state.lock();
-            (state.id, state.links == 0)
-        };
+        let id = inode.cluster_id();
+        let is_first = inode.state.lock().links().is_nameless();
         if is_first {
             // Other clients expect the whole content.
             inode.state.lock().check_losses(0)?;
         }
         let entry = tree.link(id, name.path()?, false).await.map_err(stale_errno)?;
         let time = inode.state.lock().handle_changed(&entry, Instant::now());
-        self.record_name(name, Some(inode), Some(time));
+        self.live.record_name(name, Some(inode), Some(time));
         if is_first && let Err(error) = self.inherit_replication(&entry, parent).await {
             tracing::warn!(file = inode.describe(), %error, "could not give a file the copies of its directory");
         }
@@ -82,22 +77,19 @@ impl Volume {
         let name = EntryName::new(parent.id, name);
         let inode = self.live.named(&name).ok_or(Errno::STALE)?;
         let _lock = self.lock_decided(&inode).await?;
-        let id = inode.state.lock().id;
-        if matches!(inode.state.lock().lifecycle, Lifecycle::Draft(_)) {
+        let id = inode.cluster_id();
+        if inode.is_draft() {
             self.remove_draft(&inode, name, tree).await?;
-        } else if inode.state.lock().lifecycle.is_local() {
-            inode.state.lock().handle_unlinked(Instant::now());
-            self.live.names.lock().remove(&name);
-            parent.state.lock().handle_local_entry(self.now(), Instant::now());
+        } else if inode.is_local() {
+            self.live.unlink_new_file(&inode, parent, &name, self.now());
         } else if !is_directory {
-            let deleted = ListEntry::File(tree.delete(name.path()?, Some(id)).await.map_err(stale_errno)?);
-            let time = inode.state.lock().handle_changed(&deleted, Instant::now());
-            inode.state.lock().lifecycle.handle_unlinked();
-            self.record_name(name, None, Some(time));
+            let file = tree.delete(name.path()?, Some(id)).await.map_err(stale_errno)?;
+            let time = inode.state.lock().handle_deleted(file, Instant::now());
+            self.live.record_name(name, None, Some(time));
         } else if self.live.new_files(inode.id).is_empty() {
             tree.remove_directory(name.path()?, false, Some(id)).await.map_err(stale_errno)?;
             inode.state.lock().handle_unlinked(Instant::now());
-            self.record_name(name, None, None);
+            self.live.record_name(name, None, None);
         } else {
             return Err(Errno::NOTEMPTY);
         }
@@ -107,15 +99,18 @@ impl Volume {
     /// Renames a file or directory. A file is stored first, so that it never replaces another one without its content.
     pub async fn rename(
         self: &Arc<Self>,
-        from: (&Inode, &OsStr),
-        to: (&Inode, &OsStr),
+        old_parent: &Inode,
+        old_name: &OsStr,
+        new_parent: &Inode,
+        new_name: &OsStr,
         replaces: bool,
         tree: &Tree,
     ) -> Result<(), Errno> {
-        let (old, new) = (EntryName::new(from.0.id, from.1), EntryName::new(to.0.id, to.1));
+        let old = EntryName::new(old_parent.id, old_name);
+        let new = EntryName::new(new_parent.id, new_name);
         let inode = self.live.named(&old).ok_or(Errno::STALE)?;
         // After this error, `mv` copies the file and deletes it.
-        if inode.state.lock().lifecycle.is_versioned() {
+        if inode.is_versioned() {
             return Err(Errno::XDEV);
         }
         drop(self.store_whole(&inode).await?);
@@ -126,7 +121,7 @@ impl Volume {
             Some(replaced) => Some(self.lock_decided(replaced).await?),
             None => None,
         };
-        let expected = Some(inode.state.lock().id);
+        let expected = Some(inode.cluster_id());
         let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
         let moved = tree.rename(request).await.map_err(|error| match error {
             ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed)) => Errno::XDEV,
@@ -142,48 +137,35 @@ impl Volume {
             MovedName::Directory => state.handle_moved(new.directory, now),
         }
         drop(state);
-        self.record_name(old, None, None);
-        self.record_name(new, Some(&inode), None);
+        self.live.record_name(old, None, None);
+        self.live.record_name(new, Some(&inode), None);
         Ok(())
     }
 
     /// Swaps two names. Files are stored first, as for a rename.
     pub async fn exchange(self: &Arc<Self>, names: [EntryName; 2], tree: &Tree) -> Result<(), Errno> {
         let [first, second] = names.each_ref().map(|name| self.live.named(name).ok_or(Errno::STALE));
-        let (first, second) = (first?, second?);
+        let first = first?;
+        let second = second?;
         drop(self.store_whole(&first).await?);
         drop(self.store_whole(&second).await?);
-        let expected = Some([&first, &second].map(|inode| inode.state.lock().id));
+        let expected = Some([&first, &second].map(|inode| inode.cluster_id()));
         let request = ExchangeNames { paths: [names[0].path()?, names[1].path()?], expected };
         let entries = tree.exchange(request).await.map_err(stale_errno)?;
         for ((name, inode), entry) in names.into_iter().zip([second, first]).zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
-            self.record_name(name, Some(&inode), None);
+            self.live.record_name(name, Some(&inode), None);
         }
         Ok(())
     }
 
     /// Stores the pending changes, and fails if any were lost during the wait. A draft can get no other name.
     async fn store_whole(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
-        if inode.state.lock().lifecycle.is_versioned() {
+        if inode.is_versioned() {
             return Err(Errno::PERM);
         }
-        let losses = inode.state.lock().losses.count;
+        let losses = inode.loss_count();
         let lock = self.store_early(inode, self.lock_inode(inode).await).await?;
         inode.state.lock().check_losses(losses).map(|()| lock)
-    }
-
-    /// Records that this mount has added or removed a name in the cluster. `time` is the new ctime of its file.
-    pub(super) fn record_name(&self, name: EntryName, inode: Option<&Inode>, time: Option<FileTime>) {
-        let now = Instant::now();
-        if let Some(directory) = self.live.get(name.directory) {
-            // A new file has had its name here since it was created.
-            let is_shown = inode.is_some_and(|inode| self.live.names.lock().get(&name) == Some(inode.id));
-            directory.state.lock().handle_stored_entry(time, is_shown, now);
-        }
-        match inode {
-            Some(inode) => self.live.names.lock().insert(name, inode.id, now),
-            None => self.live.names.lock().remove(&name),
-        }
     }
 }

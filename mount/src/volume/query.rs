@@ -20,7 +20,8 @@ impl Volume {
 
     /// Requests the entry with this name.
     pub(super) async fn request_name(&self, name: &EntryName) -> Result<OpenedEntry, Errno> {
-        let (tree, path) = (self.client.tree(), name.path()?);
+        let tree = self.client.tree();
+        let path = name.path()?;
         match self.live.in_snapshot(name.directory)? {
             Some(start) => tree.open_in_snapshot(&OpenInSnapshot { start, name: Some(path.name) }).await,
             None => tree.open(FileTarget::Path(path)).await,

@@ -41,7 +41,7 @@ enum ReadPlan {
 impl OpenFile {
     /// Fails if the file is gone. A program must not get old bytes instead of those that it has written, either.
     pub(super) fn check_readable(&self) -> Result<(), Errno> {
-        if self.inode.state.lock().is_gone {
+        if self.inode.state.lock().links().is_gone() {
             return Err(Errno::STALE);
         }
         if self.is_writer { self.check() } else { Ok(()) }
@@ -62,7 +62,7 @@ impl Volume {
     pub async fn read(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
         let is_expired = {
             let mut state = file.inode.state.lock();
-            (state.kernel.has_read, state.kernel.may_have_older_pages) = (true, false);
+            state.handle_read();
             state.is_expired()
         };
         // The kernel fills the pages of a mapping without asking for attributes.
@@ -98,7 +98,7 @@ impl Volume {
     async fn read_known(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
         let bytes = span.length.clamp(BLOCK_BYTES.into(), REQUEST_BYTES_MAX as u64) as u32;
         loop {
-            let memory = (file.inode.reading.acquire_many(bytes).await, self.memory.reading.acquire_many(bytes).await);
+            let memory = (file.inode.reading.acquire_many(bytes).await, self.memory.reserve_read(bytes).await);
             file.check_readable().and(self.check_revision(file))?;
             match self.plan_read(&file.inode, span) {
                 ReadPlan::Stored(base, span) => return self.read_stored(file, base, span).await.map_err(stale_errno),
@@ -122,10 +122,10 @@ impl Volume {
     fn plan_read(&self, inode: &Inode, span: FileSpan) -> ReadPlan {
         let state = inode.state.lock();
         let span = FileSpan::from(span.offset..span.end().min(state.size()));
-        match (&state.pending.dirty.parts(span)[..], state.base()) {
+        match (&state.pending().dirty().parts(span)[..], state.base()) {
             ([(_, None)], Some(base)) => ReadPlan::Stored(Arc::clone(base), span),
             (parts, _) if parts.iter().any(|(_, bytes)| *bytes == Some(DirtyBytes::Streamed)) => ReadPlan::Streamed,
-            _ => ReadPlan::Changed(Box::new(self.source(&state, &[span]))),
+            _ => ReadPlan::Changed(Box::new(self.buffer.source(&self.client, &state, &[span]))),
         }
     }
 
@@ -167,7 +167,7 @@ impl Volume {
             let bytes = length.min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));
             // Shorten the range if the chunks are so large that those in flight would exceed the memory for reading ahead.
             let length = if bytes > READ_AHEAD_BYTES_MAX as u64 { READ_AHEAD_BYTES_MAX as u64 / 2 } else { length };
-            let memory = Arc::clone(&self.memory.read_ahead).try_acquire_many_owned(bytes.min(length) as u32).ok()?;
+            let memory = self.memory.try_reserve_read_ahead(bytes.min(length) as u32)?;
             let request = DownloadRequest { parallel: Some(parallel), ..DownloadRequest::default() };
             Some((self.reader(Arc::clone(base), FileSpan { length, ..span }, &request), memory))
         })
@@ -188,7 +188,8 @@ impl Volume {
 
 /// Returns the next `length` bytes of a reader that has as many. They are copied only if they are in several chunks.
 async fn take(reader: &mut FileReader, length: u64) -> Result<Bytes, ClientError> {
-    let (length, mut joined) = (length as usize, BytesMut::new());
+    let length = length as usize;
+    let mut joined = BytesMut::new();
     while joined.len() < length {
         let piece = reader.next_up_to(length - joined.len()).await?.ok_or(ClientError::Stopped)?;
         if piece.len() == length {

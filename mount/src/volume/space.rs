@@ -4,144 +4,121 @@ use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
-use crate::limit::{CACHE_TIME, METADATA_FULL_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
-use crate::state::{CreationRun, InodeState, Lifecycle, Naming, SpaceEstimate, is_scarce};
-use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
+use crate::limit::{CACHE_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
+use crate::state::{CreationRun, SpaceEstimate, is_scarce};
+use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space, UploadTarget};
+use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space};
 use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
-/// What the mount has last seen of the space in the cluster.
-#[derive(Default)]
-pub struct KnownSpace {
-    are_nodes_full: bool,
-    /// Until when the metadata counts as full. Only an upload can find out whether it still is.
-    metadata_full_until: Option<Instant>,
-}
-
 impl Volume {
     /// Returns the size of the nearest quota above an inode, or else of the cluster.
     pub async fn space(&self, inode: &Inode) -> Result<SpaceUse, Errno> {
-        let Space { total_bytes, free_bytes, files, free_files, are_nodes_full } =
-            self.request_space(inode).await.map_err(errno)?;
-        self.known_space.lock().are_nodes_full |= are_nodes_full || free_bytes == 0;
+        let space = self.request_space(inode).await.map_err(errno)?;
+        self.known_space.lock().handle_statistics(&space);
+
+        let Space { total_bytes, free_bytes, files, free_files, .. } = space;
         Ok(SpaceUse { total_bytes, free_bytes, files, free_files })
     }
 
     /// Finds out whether `bytes` more bytes of a file can wait. Fails if the cluster would refuse any write to it. The caller must
     /// not hold its lock.
     pub(super) async fn check_write(self: &Arc<Self>, inode: &Arc<Inode>, bytes: u64) -> Result<(), Errno> {
-        let has_space = || inode.state.lock().has_space(bytes, &self.room);
-        let is_known = inode.state.lock().knows_space(Instant::now());
-        if is_known && has_space() && write_refusal(&inode.state.lock()).is_none() {
+        if inode.state.lock().admits_write(bytes, &self.ledger, Instant::now()) {
             return Ok(());
         }
         tokio::try_join!(biased; self.check_writable(inode), self.update_space(inode))?;
-        if has_space() {
+        if inode.state.lock().has_space(bytes, &self.ledger) {
             return Ok(());
         }
         // Store earlier writes first, so that they get the rest of the quota. Errors go to the handles of their files.
         let mut earlier = self.changed_files();
-        earlier.retain(|other| {
-            let state = other.state.lock();
-            let can_store = !state.lifecycle.is_versioned() && state.lifecycle.naming() != Naming::Absent;
-            can_store && state.store_error().is_none() && (state.pending.room.is_some() || other.id == inode.id)
-        });
+        earlier.retain(|other| other.state.lock().competes_for_space(other.id == inode.id));
         for other in &earlier {
             drop(self.store_early(other, self.lock_inode(other).await).await);
         }
         if earlier.is_empty() { Ok(()) } else { self.update_space(inode).await }
     }
 
-    /// Asks for the room in a directory if the lookup that runs now is probably that of the next new file.
+    /// Asks for the free space in a directory if the lookup that runs now is probably that of the next new file.
     pub(super) async fn prepare_creation(&self, directory: &Inode, last: CreationRun) {
         let asked = Instant::now();
         if matches!(last, CreationRun::Created(time) if asked < time + CACHE_TIME)
             && Box::pin(self.update_space(directory)).await.is_ok()
         {
-            let mut state = directory.state.lock();
-            state.creation =
-                state.room.filter(|room| !is_scarce(room.free)).map_or(CreationRun::None, CreationRun::Asked);
+            directory.state.lock().expect_creation();
         }
     }
 
-    /// Stores a file that was just created in `directory` if a quota may have no room for it.
+    /// Stores a file that was just created in `directory` if a quota may have no space for it.
     pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
-        let room = self.space_in(directory).await?;
+        let estimate = self.space_in(directory).await?;
         let lock = self.lock_inode(inode).await;
-        let has_space = {
-            let mut state = inode.state.lock();
-            let own = std::mem::replace(&mut state.room, room);
-            let has_space = state.has_space(0, &self.room);
-            state.reserve_space(&self.room);
-            state.room = own;
-            has_space
-        };
+        let has_space = inode.state.lock().reserve_creation(estimate, &self.ledger);
         if has_space { Ok(()) } else { self.store_early(inode, lock).await.map(drop) }
     }
 
-    /// Returns the room for new files in a directory. It can be a second old.
+    /// Returns the free space for new files in a directory. It can be a second old.
     pub(super) async fn space_in(&self, directory: &Inode) -> Result<Option<SpaceEstimate>, Errno> {
         if !directory.state.lock().knows_space(Instant::now()) {
             self.update_space(directory).await?;
         }
-        Ok(directory.state.lock().room)
+        Ok(directory.state.lock().space_estimate())
     }
 
     /// Fails if the cluster reports that the file cannot be written. Asks only if the cached state is old or forbids the write.
     async fn check_writable(&self, inode: &Inode) -> Result<(), Errno> {
-        let must_ask = {
-            let state = inode.state.lock();
-            matches!(state.lifecycle, Lifecycle::Stored(_)) && state.needs_refresh(Instant::now())
-                || write_refusal(&state).is_some()
-        };
-        if !must_ask {
+        if !inode.state.lock().needs_write_check(Instant::now()) {
             return Ok(());
         }
         match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.refresh(inode))).await {
-            Ok(Ok(_)) => write_refusal(&inode.state.lock()).map_or(Ok(()), Err),
+            Ok(Ok(_)) => inode.state.lock().write_refusal().map_or(Ok(()), Err),
             Ok(Err(Errno::ACCESS)) => Err(Errno::ACCESS),
             Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
 
-    /// Asks for the room in the quotas above an inode. Without a reply it counts as unlimited, so that writes outlast an outage.
+    /// Asks for the free space in the quotas above an inode. Without a reply it counts as unlimited, so that writes
+    /// outlast an outage.
     async fn update_space(&self, inode: &Inode) -> Result<(), Errno> {
-        let settled = self.room.settled();
-        let free = match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_space(inode))).await {
+        let settled = self.ledger.settled();
+        let free = match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_free_quota(inode))).await {
             Ok(Ok(free)) => free,
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => return Err(Errno::ACCESS),
             Ok(Err(_)) | Err(_) => SpaceEstimate::UNLIMITED,
         };
-        inode.state.lock().room = Some(SpaceEstimate::new(free, settled, Instant::now()));
+        inode.state.lock().adopt_space(SpaceEstimate::new(free, settled, Instant::now()));
         Ok(())
     }
 
-    async fn request_space(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
+    /// Requests the bytes and files that still fit into the quotas above an inode.
+    async fn request_free_quota(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
         let space = self.request_space(inode).await?;
-        self.known_space.lock().are_nodes_full = space.are_nodes_full;
+        self.known_space.lock().handle_nodes_checked(space.are_nodes_full);
         let free = QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
         if !is_scarce(free) {
             return Ok(free);
         }
         // Ask for the quotas themselves, because the free space also falls while storage nodes are away. This needs the right `list`.
-        let Ok(usage) = self.client.tree().usage(FileTarget::Inode(charged_inode(inode))).await else {
+        let target = FileTarget::Inode(inode.state.lock().charged_inode());
+        let Ok(usage) = self.client.tree().usage(target).await else {
             return Ok(free);
         };
         let room = |kind| usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX);
         Ok(QuotaAmount { bytes: room(QuotaKind::Bytes), files: room(QuotaKind::Files) })
     }
 
-    /// Returns true if the mount has seen the cluster full, and it still has no room for a file. Usually needs no request.
+    /// Returns true if the mount has seen the cluster full, and it still has no space for a file. Usually needs no
+    /// request.
     pub(super) async fn lacks_space(&self, inode: &Inode) -> bool {
-        let is_metadata_full = self.known_space.lock().metadata_full_until > Some(Instant::now());
+        let is_metadata_full = self.known_space.lock().is_metadata_full(Instant::now());
         is_metadata_full || self.is_still_full(inode).await
     }
 
     async fn is_still_full(&self, inode: &Inode) -> bool {
-        let was_full = self.known_space.lock().are_nodes_full;
+        let was_full = self.known_space.lock().were_nodes_full();
         was_full && self.is_full(inode).await
     }
 
@@ -166,8 +143,8 @@ impl Volume {
             uploaded = upload => uploaded,
             () = full => return Err(FULL),
         };
-        let is_metadata_full = matches!(uploaded, Err(ClientError::Refused(Refusal::MetadataFull)));
-        self.known_space.lock().metadata_full_until = is_metadata_full.then(|| Instant::now() + METADATA_FULL_TIME);
+        self.known_space.lock().handle_upload(&uploaded, Instant::now());
+
         let lacks_nodes = matches!(
             uploaded,
             Err(ClientError::TooFewNodes { .. }
@@ -181,33 +158,12 @@ impl Volume {
     /// Asks whether the storage nodes are full, and remembers the result. Without a reply, they count as not full.
     async fn is_full(&self, inode: &Inode) -> bool {
         let is_full = Box::pin(self.request_space(inode)).await.is_ok_and(|space| space.are_nodes_full);
-        self.known_space.lock().are_nodes_full = is_full;
+        self.known_space.lock().handle_nodes_checked(is_full);
         is_full
     }
 
     async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
-        let ids = [charged_inode(inode), self.live.root];
+        let ids = [inode.state.lock().charged_inode(), self.live.root()];
         self.client.tree().space(ids.into_iter().find(|id| !id.is_in_snapshots()).unwrap_or(InodeId::ROOT)).await
-    }
-}
-
-/// Returns the inode whose quotas apply to a file. The cluster does not know a new file yet.
-fn charged_inode(inode: &Inode) -> InodeId {
-    match inode.state.lock().upload_target() {
-        UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
-        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
-    }
-}
-
-/// Returns why the cluster would refuse a write to a stored file, according to its last reply.
-fn write_refusal(state: &InodeState) -> Option<Errno> {
-    if !matches!(state.lifecycle, Lifecycle::Stored(_)) {
-        None
-    } else if state.is_gone {
-        Some(Errno::STALE)
-    } else if !state.rights.has(Right::Write) {
-        Some(Errno::ACCESS)
-    } else {
-        state.is_sealed.then_some(Errno::PERM)
     }
 }

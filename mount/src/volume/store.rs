@@ -3,19 +3,18 @@
 use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
-use crate::limit::{PARALLEL, PARALLEL_IN_ORDER, chunks_in_memory};
-use crate::part_source::{BaseReader, PartSource};
-use crate::state::{InodeState, Lifecycle, Naming, StoreProgress};
+use crate::part_source::PartSource;
+use crate::state::StoreProgress;
+use crate::transfer_memory::UploadMemory;
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
 use dfs_core::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
 use dfs_core::id::RequestId;
-use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
+use dfs_core::limit::CHUNK_BYTES_DEFAULT;
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::range::FileSpan;
 use dfs_core::task::TaskName;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::EditedRange;
 use dfs_transport::world::OwnedTask;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -41,17 +40,15 @@ impl UploadStream {
 impl Volume {
     /// Stores the pending changes, so that all clients see them. After an error, they are kept for a retry or dropped.
     pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
-        if inode.state.lock().lifecycle.is_versioned() {
+        if inode.is_versioned() {
             // An unfinished commit must be repeated as it was.
-            if inode.state.lock().is_frozen() {
+            if inode.is_frozen() {
                 lock = self.store_early(inode, lock).await?;
             }
-            let mut state = inode.state.lock();
-            state.pending.publishes = matches!(state.lifecycle, Lifecycle::Draft(_));
+            inode.state.lock().request_publication();
         }
         // Nobody can open a nameless file again. But the space of an unfinished upload would be freed only after days.
-        if inode.state.lock().lifecycle.naming() == Naming::Absent && lock.is_none() && !inode.state.lock().is_frozen()
-        {
+        if inode.is_unreachable() && lock.is_none() && !inode.is_frozen() {
             return Ok(lock);
         }
         self.store_early(inode, lock).await
@@ -67,11 +64,12 @@ impl Volume {
         if !inode.state.lock().needs_commit() {
             return Ok(lock);
         }
-        let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
+        let volume = Arc::clone(self);
+        let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
-            let unfinished = inode.state.lock().pending.unfinished.take();
+            let unfinished = inode.state.lock().resume_store();
             let new = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
-            let mut progress = unfinished.map_or_else(|| StoreProgress { tries: new(), written: None }, |known| *known);
+            let mut progress = unfinished.unwrap_or_else(|| StoreProgress { tries: new(), written: None });
             let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await else {
                 return Ok(lock);
             };
@@ -88,10 +86,7 @@ impl Volume {
     /// Locks an inode. If the first commit of a new file is undecided, finds out whether the cluster has its name.
     pub(super) async fn lock_decided(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
         let lock = self.lock_inode(inode).await;
-        let is_undecided = {
-            let state = inode.state.lock();
-            state.is_frozen() && state.lifecycle.is_local()
-        };
+        let is_undecided = inode.state.lock().is_creation_undecided();
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }
 
@@ -108,55 +103,42 @@ impl Volume {
         self.commit(inode, progress).await
     }
 
-    /// Uploads the bytes of the ranges that are not holes.
-    pub(super) async fn upload(&self, inode: &Inode, ranges: &[EditedRange]) -> Result<StagedUpload, StoreError> {
-        if uploaded_bytes(ranges) == 0 {
+    /// Uploads the written bytes of a file.
+    pub(super) async fn upload(&self, inode: &Inode) -> Result<StagedUpload, StoreError> {
+        let ranges = inode.state.lock().edited_ranges();
+        let bytes = uploaded_bytes(&ranges);
+        if bytes == 0 {
             return Ok(StagedUpload::default());
         }
-        let bytes = |parallel: usize| {
-            let most = chunks_in_memory(parallel) as u64 * u64::from(CHUNK_BYTES_DEFAULT);
-            uploaded_bytes(ranges).clamp(BLOCK_BYTES.into(), most) as u32
-        };
-        let (_memory, parallel) = match self.memory.storing.try_acquire_many(bytes(PARALLEL)) {
-            Ok(memory) => (Ok(memory), PARALLEL),
-            Err(_) => (self.memory.storing.acquire_many(bytes(1)).await, 1),
-        };
-        let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
-        let source = self.source(&inode.state.lock(), &spans);
-        self.stage(inode, source, (parallel, None)).await
-    }
 
-    /// Starts to read ranges of a file as it is now, with its pending changes.
-    pub(super) fn source(&self, state: &InodeState, spans: &[FileSpan]) -> PartSource {
-        let parts: Vec<_> = spans.iter().flat_map(|span| state.pending.dirty.parts(*span)).collect();
-        PartSource {
-            base: state.base().and_then(|base| BaseReader::start(&self.client, base, &parts)),
-            parts: parts.into(),
-            spill: state.pending.spill.clone().map(|file| (file, self.spill_worker.clone())),
-            writes: None,
-        }
+        let memory = self.memory.reserve_upload(bytes).await;
+        let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+        let source = self.buffer.source(&self.client, &inode.state.lock(), &spans);
+        self.stage(inode, source, memory.parallel, None).await
     }
 
     /// Starts the upload of bytes that were written in order up to `offset`, if they are enough and not too many are running.
     pub(super) fn start_stream(self: &Arc<Self>, inode: &Arc<Inode>, offset: u64) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan_stream(offset)?;
-        let reserve =
-            |parallel| Arc::clone(&self.memory.streams).try_acquire_many_owned(chunks_in_memory(parallel) as u32).ok();
-        let (parallel, permit) = PARALLEL_IN_ORDER.into_iter().find_map(|it| Some((it, reserve(it)?)))?;
+        let UploadMemory { parallel, permit } = self.memory.try_reserve_stream()?;
+
         let (writes, received) = mpsc::channel(4);
-        let (is_near_start, has_small_chunks) = (run.start < SHORT_STREAM_BYTES / 2, Arc::<AtomicBool>::default());
-        let source = PartSource { writes: Some(received), ..self.source(&state, &[run.into()]) };
-        state.pending.dirty.stream();
-        let (volume, inode, is_small) = (Arc::clone(self), Arc::clone(inode), Arc::clone(&has_small_chunks));
+        let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
+        let has_small_chunks = Arc::<AtomicBool>::default();
+        let source = PartSource { writes: Some(received), ..self.buffer.source(&self.client, &state, &[run.into()]) };
+        state.handle_stream_started();
+        let volume = Arc::clone(self);
+        let inode = Arc::clone(inode);
+        let is_small = Arc::clone(&has_small_chunks);
         let task = self.world.scope.spawn_transient(TaskName::StreamUpload, async move {
             let _permit = permit;
             if !is_near_start || !Box::pin(volume.client.is_coding()).await? {
-                return volume.stage(&inode, source, (parallel, None)).await;
+                return volume.stage(&inode, source, parallel, None).await;
             }
             is_small.store(true, Ordering::Relaxed);
             let size = fitting_chunk_size(None);
-            volume.stage(&inode, source, (parallel * (CHUNK_BYTES_DEFAULT / size.bytes()) as usize, Some(size))).await
+            volume.stage(&inode, source, parallel * (CHUNK_BYTES_DEFAULT / size.bytes()) as usize, Some(size)).await
         });
         Some(UploadStream { writes, task: task.owned(), has_small_chunks })
     }
@@ -165,7 +147,8 @@ impl Volume {
         &self,
         inode: &Inode,
         source: PartSource,
-        (parallel, chunk_size): (usize, Option<ChunkSize>),
+        parallel: usize,
+        chunk_size: Option<ChunkSize>,
     ) -> Result<StagedUpload, StoreError> {
         let target = inode.state.lock().upload_target();
         let request = StageRequest { parallel: Some(parallel), chunk_size, ..StageRequest::new(target) };

@@ -57,7 +57,7 @@ impl Volume {
             return lock;
         }
 
-        if inode.state.lock().has_changes() {
+        if inode.has_changes() {
             self.drop_changes(inode, &mut lock, StoreError::Final(Errno::IO));
         } else {
             lock.take();
@@ -105,13 +105,13 @@ impl Volume {
         self.is_stopping.store(true, Ordering::Relaxed);
 
         let store = async |inode: Arc<Inode>| {
-            let losses = inode.state.lock().losses.count;
+            let losses = inode.loss_count();
             let lock = self.lock_inode(&inode).await;
-            self.store(&inode, lock).await.is_ok() && inode.state.lock().losses.count == losses
+            self.store(&inode, lock).await.is_ok() && inode.loss_count() == losses
         };
         let outcomes = join_all(self.changed_files().into_iter().map(store)).await;
 
-        self.end_session().await;
+        self.session.end(&self.client).await;
         self.finish_merges().await;
         outcomes.into_iter().filter(|is_stored| !is_stored).count()
     }
@@ -130,7 +130,7 @@ impl Volume {
         let store = async |inode: Arc<Inode>| {
             let mut lock = self.lock_inode(&inode).await;
             let is_open_draft = inode.state.lock().is_open_draft();
-            if is_open_draft && inode.state.lock().has_changes() {
+            if is_open_draft && inode.has_changes() {
                 // Drop the draft. Otherwise it would become a version that lacks the refused writes.
                 self.drop_changes(&inode, &mut lock, StoreError::Final(Errno::IO));
             } else {
@@ -142,14 +142,13 @@ impl Volume {
         for inode in self.unstored_files() {
             tracing::error!(file = inode.describe(), "the changes of a file are lost");
         }
-        self.end_session().await;
+        self.session.end(&self.client).await;
     }
 
-    /// Makes the kernel write the changed pages of mappings, which it does before it drops them.
+    /// Makes the kernel write the changed pages of all mappings.
     async fn flush_mappings(&self) {
-        for file in self.files.all().iter().filter(|file| file.is_writer && !file.is_direct) {
-            file.inode.state.lock().generation += 1;
-            self.drop_outdated_cache(&file.inode).await;
+        for file in &self.files.all() {
+            self.flush_mapping(file).await;
         }
     }
 }

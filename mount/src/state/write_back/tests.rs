@@ -1,6 +1,7 @@
 use super::*;
 use crate::dirty::DirtyBytes;
 use crate::error::StoreError::{Final, Temporary};
+use crate::state::Naming;
 use crate::state::tests::{created, known};
 use dfs_core::id::RequestId;
 use dfs_core::time::FileTime;
@@ -38,7 +39,7 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(overwrite), Some(5));
     let append_a_part = |state: &mut InodeState| {
         append(state, 4096);
-        state.pending.is_within_append = true;
+        state.pending.store.is_within_append = true;
     };
     assert_eq!(seconds_until_due(append_a_part), Some(6));
 }
@@ -62,7 +63,7 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
         let (mut state, now) = known();
         append(&mut state, 100);
         if is_streamed {
-            state.pending.dirty.stream();
+            state.handle_stream_started();
         }
         (fail(&mut state, cause, written, now), state.is_frozen())
     };
@@ -75,7 +76,8 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
 #[test]
 fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
-        let mut state = InodeState { writers: 1, ..created(false) };
+        let mut state = created(false);
+        state.handle_opened(true);
         state.handle_lost(cause, Instant::now());
         assert_eq!((state.lifecycle.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
     }
@@ -85,7 +87,7 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
 fn the_change_of_a_call_that_fails_is_never_retried() {
     let (mut state, now) = known();
     state.handle_truncate(10, FileTime(2));
-    state.pending.on_failure = OnFailure::Undo;
+    state.pending.store.on_failure = OnFailure::Undo;
     assert!(!fail(&mut state, Temporary(Errno::IO), None, now) && state.can_undo(Errno::IO));
     append(&mut state, 100);
     assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.can_undo(error)), [true, false]);

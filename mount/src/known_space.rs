@@ -1,0 +1,42 @@
+//! Remembers whether the cluster was full, so that writes usually need not ask.
+
+use crate::limit::METADATA_FULL_TIME;
+use dfs_client::ClientError;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::Space;
+use tokio::time::Instant;
+
+/// What the mount has last seen of the space in the cluster.
+#[derive(Default)]
+pub struct KnownSpace {
+    are_nodes_full: bool,
+    /// Until when the metadata counts as full. Only an upload can find out whether it still is.
+    metadata_full_until: Option<Instant>,
+}
+
+impl KnownSpace {
+    /// Returns true if the storage nodes were full at the last check.
+    pub fn were_nodes_full(&self) -> bool {
+        self.are_nodes_full
+    }
+
+    pub fn is_metadata_full(&self, now: Instant) -> bool {
+        self.metadata_full_until > Some(now)
+    }
+
+    /// Handles the reply for statfs(2). If it shows no free space, the next write checks the nodes.
+    pub fn handle_statistics(&mut self, space: &Space) {
+        self.are_nodes_full |= space.are_nodes_full || space.free_bytes == 0;
+    }
+
+    /// Records the result of a check of the storage nodes.
+    pub fn handle_nodes_checked(&mut self, are_full: bool) {
+        self.are_nodes_full = are_full;
+    }
+
+    /// Learns from an upload's outcome whether the metadata is full.
+    pub fn handle_upload<T>(&mut self, outcome: &Result<T, ClientError>, now: Instant) {
+        let is_full = matches!(outcome, Err(ClientError::Refused(Refusal::MetadataFull)));
+        self.metadata_full_until = is_full.then(|| now + METADATA_FULL_TIME);
+    }
+}

@@ -1,0 +1,79 @@
+//! What the mount's user may do with an inode, as the cluster last reported it.
+
+use super::{InodeState, Lifecycle};
+use dfs_client::{Right, Rights};
+use dfs_core::wire::metadata::FoundEntry;
+use rustix::io::Errno;
+use tokio::time::Instant;
+
+/// The cached rights on an inode. The cluster checks each request again.
+#[derive(Clone, Copy, Debug)]
+pub struct Access {
+    /// Empty until the cluster reports them.
+    rights: Rights,
+    /// True if `rights` lacks `write` only because of a mirror.
+    is_read_only: bool,
+    is_sealed: bool,
+}
+
+impl Access {
+    pub const NONE: Access = Access { rights: Rights::NONE, is_read_only: false, is_sealed: false };
+
+    /// Returns true if the inode is in a bucket with versioning.
+    pub fn is_sealed(&self) -> bool {
+        self.is_sealed
+    }
+
+    /// Assumes the directory's rights. An entry has at least those.
+    pub(super) fn inherit_rights(&mut self, directory: Access) {
+        self.rights = directory.rights;
+    }
+}
+
+impl InodeState {
+    /// Gives a new inode its directory's rights. `is_sealed` is true in a bucket with versioning.
+    pub fn inherit_access(&mut self, directory: Access, is_sealed: bool) {
+        self.access.inherit_rights(directory);
+        self.access.is_sealed = is_sealed;
+    }
+
+    /// Adopts the rights in a reply. A directory never leaves a bucket with versioning.
+    pub fn handle_rules(&mut self, reply: &FoundEntry) {
+        let stays_sealed = self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
+        self.access = Access {
+            rights: reply.rights,
+            is_read_only: *reply.is_read_only,
+            is_sealed: reply.is_sealed || stays_sealed,
+        };
+    }
+
+    /// Fails unless the cached rights include `rights`: with `EROFS` in a read-only mirror, otherwise with `EACCES`.
+    pub fn check_rights(&self, rights: Rights) -> Result<(), Errno> {
+        if self.lifecycle.is_local() || rights.without(self.access.rights).is_empty() {
+            Ok(())
+        } else if self.access.is_read_only && rights.has(Right::Write) {
+            Err(Errno::ROFS)
+        } else {
+            Err(Errno::ACCESS)
+        }
+    }
+
+    /// Returns why the cluster would refuse a write to a stored file, according to its last reply.
+    pub fn write_refusal(&self) -> Option<Errno> {
+        if !matches!(self.lifecycle, Lifecycle::Stored(_)) {
+            None
+        } else if self.links.is_gone() {
+            Some(Errno::STALE)
+        } else if !self.access.rights.has(Right::Write) {
+            Some(Errno::ACCESS)
+        } else {
+            self.access.is_sealed.then_some(Errno::PERM)
+        }
+    }
+
+    /// Returns true if a write must ask the cluster first, because the cached state is old or forbids the write.
+    pub fn needs_write_check(&self, now: Instant) -> bool {
+        let is_old = matches!(self.lifecycle, Lifecycle::Stored(_)) && self.needs_refresh(now);
+        is_old || self.write_refusal().is_some()
+    }
+}

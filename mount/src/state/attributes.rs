@@ -1,0 +1,316 @@
+//! An inode's attributes: the stored ones, what stat(2) shows, and which changes of them may wait.
+
+use super::InodeState;
+use crate::interface::{Attributes, FileKind, InodeNumber};
+use crate::limit::CACHE_TIME;
+use crate::ownership::Ownership;
+use dfs_client::{FileTarget, InodeId};
+use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{
+    ACCESS_ACL, Acl, AttributeChange, ChangeOwner, DEFAULT_ACL, ExtendedAttributes, ExtendedChange, FileAttributes,
+    FileMode, FileOwner, FileType, ListEntry, posix_mode,
+};
+use rustix::io::Errno;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The attributes that one call changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AttributeUpdate {
+    /// Everything but the owner.
+    pub change: AttributeChange,
+    pub user: Option<u32>,
+    pub group: Option<u32>,
+    /// True if the file must have a stored owner afterwards.
+    pub needs_owner: bool,
+}
+
+impl AttributeUpdate {
+    /// Returns the request that changes the user or the group, or that gives the file the owner `default`.
+    pub fn owner_change(self, target: FileTarget, default: FileOwner) -> Option<ChangeOwner> {
+        let AttributeUpdate { change, user, group, needs_owner } = self;
+        let changes_owner = user.or(group).is_some() || needs_owner;
+        changes_owner.then_some(ChangeOwner { target, user, group, default, change })
+    }
+}
+
+/// An inode's attributes and times, without the pending changes.
+#[derive(Debug)]
+pub struct CachedAttributes {
+    stored: FileAttributes,
+    extended: ExtendedAttributes,
+    /// The stored ctime.
+    changed: FileTime,
+    /// The time of the last change that is not stored: of the file, or of the directory's entries.
+    touched: Option<FileTime>,
+}
+
+impl CachedAttributes {
+    /// Returns the attributes of an inode that is not stored yet.
+    pub(super) fn new(attributes: FileAttributes) -> CachedAttributes {
+        CachedAttributes {
+            stored: attributes,
+            extended: ExtendedAttributes::default(),
+            changed: FileTime(i64::MIN),
+            touched: Some(attributes.modified),
+        }
+    }
+
+    pub fn is_regular(&self) -> bool {
+        self.stored.file_type == FileType::Regular
+    }
+
+    pub(super) fn owner(&self) -> Option<FileOwner> {
+        self.stored.owner
+    }
+
+    pub fn extended_value(&self, name: &str) -> Option<Vec<u8>> {
+        self.extended.0.get(name).cloned()
+    }
+
+    pub fn extended_names(&self) -> impl Iterator<Item = &String> {
+        self.extended.0.keys()
+    }
+
+    /// Returns the estimated memory of the extended attributes.
+    pub fn extended_memory_bytes(&self) -> usize {
+        2 * self.extended.bytes() + 256 * self.extended.0.len()
+    }
+
+    pub fn has_extended(&self, name: &str) -> bool {
+        self.extended.0.contains_key(name)
+    }
+
+    /// Returns the time of the last change that is not stored.
+    pub fn touched(&self) -> Option<FileTime> {
+        self.touched
+    }
+
+    /// Returns true if the stored ctime is later than `time`.
+    pub(super) fn has_changed_after(&self, time: FileTime) -> bool {
+        self.changed > time
+    }
+
+    /// Adopts the attributes and the ctime in a reply.
+    pub(super) fn adopt(&mut self, stored: FileAttributes, extended: &ExtendedAttributes, changed: FileTime) {
+        self.stored = stored;
+        self.extended = extended.clone();
+        self.changed = changed;
+    }
+
+    pub(super) fn times(&self) -> StoredTimes {
+        StoredTimes { modified: self.stored.modified, changed: self.changed }
+    }
+
+    /// Adopts `times` if their ctime is later than the cached one.
+    pub(super) fn advance_times(&mut self, times: StoredTimes) {
+        if times.changed > self.changed {
+            self.stored.modified = times.modified;
+            self.changed = times.changed;
+        }
+    }
+
+    /// Records a change that is not stored. The shown ctime rises even if the local clock is behind.
+    pub(super) fn touch(&mut self, now: FileTime) {
+        let time = now.max(FileTime(self.changed.0.saturating_add(1)));
+        self.touched = self.touched.max(Some(time));
+    }
+
+    /// Shows the stored times again.
+    pub(super) fn clear_touch(&mut self) {
+        self.touched = None;
+    }
+
+    /// Returns true if the last change is not stored.
+    fn is_touched(&self) -> bool {
+        self.touched > Some(self.changed)
+    }
+}
+
+/// An inode's mtime and ctime in the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct StoredTimes {
+    modified: FileTime,
+    changed: FileTime,
+}
+
+impl InodeState {
+    /// Returns the attributes for the kernel, with the pending changes, and records that the kernel has them.
+    pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
+        self.handle_shown(now);
+
+        let attributes = self.shown_attributes();
+        let (kind, default_mode, device) = match attributes.file_type {
+            _ if self.is_directory() => (FileKind::Directory, 0o755, 0),
+            FileType::Regular => (FileKind::File, 0o644, 0),
+            FileType::Symlink => (FileKind::Link, 0o777, 0),
+            FileType::Fifo => (FileKind::Fifo, 0o644, 0),
+            FileType::Socket => (FileKind::Socket, 0o644, 0),
+            FileType::CharacterDevice(device) => (FileKind::CharacterDevice, 0o600, device),
+            FileType::BlockDevice(device) => (FileKind::BlockDevice, 0o600, device),
+        };
+
+        let hides_set_id = !self.is_directory() && !ownership.allows_set_id(attributes.owner);
+        let mode = self.shown_mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
+
+        let size = self.size();
+        let data_bytes = self.base().map_or(0, |base| base.info.data_bytes) + self.pending.dirty().data_bytes();
+
+        Attributes {
+            generation: self.links.removals(),
+            number,
+            kind,
+            size,
+            stored_bytes: data_bytes.min(size),
+            modified: attributes.modified,
+            accessed: attributes.accessed.unwrap_or(attributes.modified),
+            changed: self.shown_changed(),
+            mode: mode.map_or(default_mode, u32::from) as u16,
+            links: self.links.count().max(self.lifecycle.is_draft().into()),
+            device,
+            valid: self.kernel_cache_time(),
+            owner: ownership.shown_owner(attributes.owner),
+        }
+    }
+
+    /// Returns how long the kernel may cache the attributes.
+    fn kernel_cache_time(&self) -> Duration {
+        // The kernel does not notice that a write clears set-ID bits, or that a commit changes a directory's times.
+        let may_change = self.has_set_id() || self.is_directory() && self.attributes.is_touched();
+        // The kernel would take the size of an older revision for the end of an open file.
+        let has_older_size = self.handles.is_open() && self.has_gone_back();
+
+        if may_change || has_older_size || self.is_expired() { Duration::ZERO } else { CACHE_TIME }
+    }
+
+    /// Returns the attributes with the pending changes.
+    pub(super) fn shown_attributes(&self) -> FileAttributes {
+        let mut attributes = self.attributes.stored;
+        if self.is_directory() && self.attributes.is_touched() {
+            attributes.modified = self.shown_changed();
+        }
+        self.pending.attributes().apply(attributes)
+    }
+
+    /// Returns the ctime with the pending changes.
+    pub(super) fn shown_changed(&self) -> FileTime {
+        let CachedAttributes { changed, touched, .. } = self.attributes;
+        changed.max(touched.unwrap_or(changed))
+    }
+
+    /// Returns the mode that stat(2) shows, with the pending changes.
+    fn shown_mode(&self) -> Option<FileMode> {
+        let attributes = self.shown_attributes();
+        if self.pending.attributes().mode.is_some() {
+            attributes.mode
+        } else {
+            posix_mode(&attributes, &self.attributes.extended)
+        }
+    }
+
+    /// Returns true if this is a file with bits that give privileges.
+    pub fn has_set_id(&self) -> bool {
+        !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
+    }
+
+    /// Gives a new file the access control list that the cluster will give it.
+    pub(super) fn inherit_acl(&mut self, directory: &InodeState) {
+        let CachedAttributes { stored, extended, .. } = &mut self.attributes;
+        if stored.file_type != FileType::Symlink
+            && let Some(default) = Acl::stored(&directory.attributes.extended, DEFAULT_ACL)
+            && let Some(mode) = stored.mode
+        {
+            default.inherited(mode).assign(stored, extended);
+            // The cluster expects this mode, and computes the stored one itself.
+            self.attributes.stored.mode = self.shown_mode();
+        }
+    }
+
+    /// Returns the mode that has the same effect as `acl`, if the file is not stored and has no extended attributes.
+    pub fn mode_for_acl(&self, acl: &Acl) -> Option<FileMode> {
+        if acl.mask.is_some() || !self.lifecycle.is_local() || !self.attributes.extended.0.is_empty() {
+            return None;
+        }
+
+        let special_bits = u32::from(self.shown_mode()?) & 0o7000;
+        Some((special_bits | u32::from(acl.permissions())).into())
+    }
+
+    /// Returns true if the pending changes must be stored before this change of attributes.
+    pub fn must_store_before(&self, change: AttributeChange) -> bool {
+        if self.lifecycle.is_shared() {
+            // A later commit of writes would undo the change: it sets the time again, and clears set-ID bits.
+            let sets_id = change.mode.is_some_and(|mode| mode != mode.without_set_id());
+            self.lifecycle.is_local() || change.modified.is_some() || sets_id
+        } else {
+            // Only the cluster changes an access control list.
+            let changes_acl = change.mode.is_some() && self.attributes.has_extended(ACCESS_ACL);
+            self.is_frozen() || changes_acl
+        }
+    }
+
+    /// Converts an update to a change. If it sets only a part of the owner, the rest comes from the cached owner.
+    pub fn complete_update(&self, update: AttributeUpdate, default_owner: FileOwner) -> AttributeChange {
+        let owner = self.shown_attributes().owner;
+        let update = AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
+        let request = update.owner_change(FileTarget::Inode(self.id), default_owner);
+        request.map_or(update.change, |request| request.completed(owner))
+    }
+
+    /// Checks an update, and returns the id for its request.
+    ///
+    /// If only this mount can reach the inode, this applies the update and returns `None`.
+    pub fn begin_update(
+        &mut self,
+        update: AttributeUpdate,
+        extended_change: Option<&ExtendedChange>,
+        default_owner: FileOwner,
+    ) -> Result<Option<InodeId>, Errno> {
+        let mut attributes = self.complete_update(update, default_owner).apply(self.attributes.stored);
+        let mut extended = self.attributes.extended.clone();
+        if let Some(change) = extended_change {
+            change.apply(&mut attributes, &mut extended).map_err(|_| Errno::INVAL)?;
+            if extended.bytes() > LARGE_ATTRIBUTES_BYTES_MAX {
+                return Err(Errno::NOSPC);
+            }
+        }
+
+        if self.lifecycle.is_unreachable() || self.is_removed_directory() {
+            self.attributes.stored = attributes;
+            self.attributes.extended = extended;
+            return Ok(None);
+        }
+        Ok(Some(self.id))
+    }
+
+    /// Handles the cluster's reply to an update.
+    pub fn handle_updated(&mut self, update: AttributeUpdate, entry: &ListEntry, now: Instant) {
+        self.handle_changed(entry, now);
+        if update.change.modified.is_some() {
+            self.attributes.clear_touch();
+        }
+    }
+
+    /// Handles the creation or removal of a file in this directory that the cluster does not know.
+    pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
+        self.attributes.touch(time);
+        self.freshness.handle_entry_change(now);
+    }
+
+    /// Handles a change of an entry of this directory by this mount. `time` is the new ctime of the entry's file. It is
+    /// also that of the directory, unless the directory has a later one. This saves a request after each change.
+    ///
+    /// `is_shown` is true if the times have already risen for this entry. Files that are written at once are stored in
+    /// any order, so their times are often earlier. The next refresh then adds a few nanoseconds.
+    pub fn handle_stored_entry(&mut self, time: Option<FileTime>, is_shown: bool, now: Instant) {
+        self.freshness.handle_entry_change(now);
+        match time {
+            Some(time) if time > self.attributes.changed => {
+                self.attributes.advance_times(StoredTimes { modified: time, changed: time });
+            }
+            Some(_) if is_shown => {}
+            _ => self.expire(now),
+        }
+    }
+}

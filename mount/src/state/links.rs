@@ -1,0 +1,149 @@
+//! An inode's place in the directory tree. [`crate::names`] has the names themselves.
+
+use super::{Access, InodeState};
+use crate::names::EntryName;
+use dfs_client::{FileInfo, InodeId, Revision};
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{DirectoryInfo, ListEntry};
+use tokio::time::Instant;
+
+/// How an inode is linked into the tree, and whether it still exists.
+#[derive(Debug)]
+pub struct Links {
+    count: u32,
+    parent: InodeId,
+    past_parent: Option<Revision>,
+    implied_name: Option<EntryName>,
+    removals: u64,
+    is_gone: bool,
+}
+
+impl Links {
+    pub(super) fn new(parent: InodeId, count: u32) -> Links {
+        Links { count, parent, past_parent: None, implied_name: None, removals: 0, is_gone: false }
+    }
+
+    /// Returns the number of links, as stat(2) counts them.
+    pub(super) fn count(&self) -> u32 {
+        self.count
+    }
+
+    pub fn is_nameless(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Returns true if the cluster did not have the inode at the last request.
+    pub fn is_gone(&self) -> bool {
+        self.is_gone
+    }
+
+    /// Returns the directory that contains this directory, or in which this new file or draft was created.
+    pub fn parent(&self) -> InodeId {
+        self.parent
+    }
+
+    /// Returns the parent together with its snapshot, if the parent is in a snapshot.
+    pub fn past_parent(&self) -> Option<Revision> {
+        self.past_parent
+    }
+
+    /// Returns the name of an implied directory, which exists only while it has files.
+    pub fn implied_name(&self) -> Option<EntryName> {
+        self.implied_name.clone()
+    }
+
+    /// Returns how often this mount has removed the directory. See [`crate::Attributes::generation`].
+    pub fn removals(&self) -> u64 {
+        self.removals
+    }
+
+    pub(super) fn adopt_file(&mut self, info: &FileInfo) {
+        self.count = info.links;
+        self.is_gone = false;
+    }
+
+    pub(super) fn adopt_directory(&mut self, info: &DirectoryInfo) {
+        self.count = u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX);
+        self.is_gone = false;
+        self.parent = info.parent;
+        self.past_parent = info.parent_in_snapshot();
+        if info.is_kept {
+            self.implied_name = None;
+        }
+    }
+
+    pub(super) fn move_to(&mut self, parent: InodeId) {
+        self.parent = parent;
+    }
+}
+
+impl InodeState {
+    pub(super) fn is_removed_directory(&self) -> bool {
+        self.is_directory() && self.links.is_nameless()
+    }
+
+    /// Returns true if the inode has no name, and the mount learned that after the time `asked`.
+    pub fn is_unlinked_since(&self, asked: Instant) -> bool {
+        self.links.is_nameless() && self.freshness.is_newer_than(asked)
+    }
+
+    /// Returns true if this implied directory disappeared with its last file. The next file in it brings it back.
+    pub fn awaits_return(&self) -> bool {
+        self.links.is_gone && self.links.implied_name.is_some()
+    }
+
+    /// Returns true if only a request can show whether the inode has disappeared.
+    pub fn may_have_disappeared(&self, now: Instant) -> bool {
+        !self.links.is_gone && self.needs_refresh(now)
+    }
+
+    /// Handles a lookup or a listing that found this inode under `name`.
+    pub fn handle_named(&mut self, name: &EntryName, entry: &ListEntry, directory: Access, asked: Instant) {
+        self.handle_found(Some(entry), asked);
+
+        let is_implied = matches!(entry, ListEntry::Directory(info) if !info.is_kept && info.snapshot.is_none());
+        self.links.implied_name = is_implied.then(|| name.clone());
+
+        // A listing does not report the rights of its entries.
+        self.access.inherit_rights(directory);
+    }
+
+    /// Handles a reply that the cluster no longer has the inode.
+    pub(super) fn handle_gone(&mut self, asked: Instant) {
+        if !self.links.is_gone {
+            self.outdate_pages();
+        }
+        self.links.is_gone = true;
+        self.expire(asked);
+    }
+
+    /// Handles a reply that this directory does not exist. Returns [`InodeState::awaits_return`].
+    pub fn handle_missing(&mut self, asked: Instant) -> bool {
+        if self.links.implied_name.is_some() {
+            self.handle_found(None, asked);
+        }
+        self.awaits_return()
+    }
+
+    /// Handles the removal of a name by this mount, whose reply does not describe the inode.
+    pub fn handle_unlinked(&mut self, now: Instant) {
+        self.lifecycle.handle_unlinked();
+        self.links.removals += u64::from(self.is_directory());
+        self.links.implied_name = None;
+        self.links.count = if self.is_directory() { 0 } else { self.links.count.saturating_sub(1) };
+        self.expire(now);
+    }
+
+    /// Handles the move of this directory by this mount.
+    pub fn handle_moved(&mut self, parent: InodeId, now: Instant) {
+        self.links.parent = parent;
+        self.expire(now);
+    }
+
+    /// Handles the reply to this mount's deletion of a file's name. Returns the time of the change.
+    pub fn handle_deleted(&mut self, file: FileInfo, now: Instant) -> FileTime {
+        let time = self.handle_changed(&ListEntry::File(file), now);
+        self.lifecycle.handle_unlinked();
+        time
+    }
+}

@@ -1,0 +1,253 @@
+//! Decides whether a write may wait in the mount, or could exceed a quota.
+//!
+//! The mount never refuses a write for a quota by itself. If the free space that it knows may be too little, it stores
+//! the write before the call returns, and the cluster decides.
+
+use super::InodeState;
+use crate::limit::{CACHE_TIME, SCARCE_SPACE};
+use dfs_client::InodeId;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, UploadTarget};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Sums of the bytes and files that have waited in this mount while their quota was nearly full. Both only rise.
+///
+/// The mount does not know which files share a quota, so it counts them together. That can only make it store a write
+/// sooner.
+#[derive(Debug, Default)]
+pub struct SpaceLedger {
+    taken: Mutex<QuotaAmount>,
+    /// The part of `taken` that has been stored or dropped.
+    settled: Mutex<QuotaAmount>,
+}
+
+/// The share of one file's pending changes in the [`SpaceLedger`]. Dropping it settles it.
+#[derive(Debug)]
+pub struct SpaceReservation {
+    ledger: Arc<SpaceLedger>,
+    amount: QuotaAmount,
+}
+
+/// The free space that the quotas above an inode had.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceEstimate {
+    free: QuotaAmount,
+    /// [`SpaceLedger::settled`] before the request. Whatever was taken beyond this may not be deducted from `free` yet.
+    settled: QuotaAmount,
+    /// From this time on, the next write asks again.
+    expires: Instant,
+}
+
+/// Tracks files that are created one after the other in a directory. Their lookups also ask for the free space, which
+/// saves a round trip.
+///
+/// The kernel locks a directory from the lookup of a new name until its creation. So that free space is no older than
+/// the `open`.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum CreationRun {
+    #[default]
+    None,
+    /// A file was created at this time, and no name was looked up since.
+    Created(Instant),
+    /// The last lookup has found plenty of free space.
+    Asked(SpaceEstimate),
+}
+
+fn add(sum: &mut QuotaAmount, more: QuotaAmount) {
+    *sum = QuotaAmount { bytes: sum.bytes + more.bytes, files: sum.files + more.files };
+}
+
+/// Returns true if a quota with this free space is nearly full.
+pub fn is_scarce(free: QuotaAmount) -> bool {
+    QuotaKind::ALL.into_iter().any(|kind| free.of(kind) < SCARCE_SPACE.of(kind))
+}
+
+impl SpaceLedger {
+    pub fn settled(&self) -> QuotaAmount {
+        *self.settled.lock()
+    }
+}
+
+impl Drop for SpaceReservation {
+    fn drop(&mut self) {
+        add(&mut self.ledger.settled.lock(), self.amount);
+    }
+}
+
+impl SpaceEstimate {
+    pub const UNLIMITED: QuotaAmount = QuotaAmount { bytes: u64::MAX, files: u64::MAX };
+
+    pub fn new(free: QuotaAmount, settled: QuotaAmount, now: Instant) -> SpaceEstimate {
+        SpaceEstimate { free, settled, expires: now + CACHE_TIME }
+    }
+}
+
+/// The free space that an inode's writes and new files rely on.
+#[derive(Debug, Default)]
+pub struct InodeSpace {
+    /// Absent until the first write after each `open`.
+    estimate: Option<SpaceEstimate>,
+    /// Only directories use this.
+    creation: CreationRun,
+}
+
+impl InodeSpace {
+    /// Makes the next write ask for the free space.
+    pub(super) fn forget_estimate(&mut self) {
+        self.estimate = None;
+    }
+}
+
+impl InodeState {
+    /// Returns true if a write need not ask for the free space.
+    pub fn knows_space(&self, now: Instant) -> bool {
+        self.space.estimate.is_some_and(|estimate| now < estimate.expires)
+    }
+
+    /// Returns true if the known free space is enough for the pending changes and `bytes` more.
+    pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
+        let Some(SpaceEstimate { free, settled, .. }) = self.space.estimate else { return true };
+        let needed = self.needed_space(bytes);
+        let missing = self.missing_space(bytes);
+        let taken = *ledger.taken.lock();
+        QuotaKind::ALL.into_iter().filter(|kind| needed.of(*kind) > 0).all(|kind| {
+            let all = taken.of(kind) - settled.of(kind) + missing.of(kind);
+            (if is_scarce(free) { all } else { needed.of(kind) }) <= free.of(kind)
+        })
+    }
+
+    /// Records that the pending changes rely on the known free space.
+    pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
+        if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
+            let missing = self.missing_space(0);
+            let none = || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
+            add(&mut self.pending.reservation.get_or_insert_with(none).amount, missing);
+            add(&mut ledger.taken.lock(), missing);
+        }
+    }
+
+    /// Reserves space for a new file, by its directory's estimate. Returns false if the file may not fit.
+    pub fn reserve_creation(&mut self, estimate: Option<SpaceEstimate>, ledger: &Arc<SpaceLedger>) -> bool {
+        let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
+        let has_space = self.has_space(0, ledger);
+        self.reserve_space(ledger);
+        self.space.estimate = own_estimate;
+        has_space
+    }
+
+    /// Returns true if the cached state allows a write of `bytes` bytes, so that it needs no request.
+    pub fn admits_write(&self, bytes: u64, ledger: &SpaceLedger, now: Instant) -> bool {
+        self.knows_space(now) && self.has_space(bytes, ledger) && self.write_refusal().is_none()
+    }
+
+    /// Returns true if the pending changes should be stored before a write that may exceed a quota.
+    ///
+    /// `is_target` is true if that write goes to this file.
+    pub fn competes_for_space(&self, is_target: bool) -> bool {
+        let can_store = !self.lifecycle.is_versioned() && !self.lifecycle.is_unreachable();
+        can_store && self.store_error().is_none() && (self.pending.reservation.is_some() || is_target)
+    }
+
+    /// Returns the inode whose quotas apply to this one. The cluster does not know a new file yet.
+    pub fn charged_inode(&self) -> InodeId {
+        match self.upload_target() {
+            UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
+            UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
+        }
+    }
+
+    /// Returns the last known free space, even if it has expired.
+    pub fn space_estimate(&self) -> Option<SpaceEstimate> {
+        self.space.estimate
+    }
+
+    /// Lets the next writes rely on `estimate`.
+    pub fn adopt_space(&mut self, estimate: SpaceEstimate) {
+        self.space.estimate = Some(estimate);
+    }
+
+    /// Ends this directory's run of creations, because a lookup begins. Returns the run.
+    pub fn take_creation_run(&mut self) -> CreationRun {
+        std::mem::take(&mut self.space.creation)
+    }
+
+    /// Saves this directory's estimate for its next new file, unless space is scarce.
+    pub fn expect_creation(&mut self) {
+        self.space.creation = match self.space.estimate {
+            Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
+            _ => CreationRun::None,
+        };
+    }
+
+    /// Handles the creation of a file in this directory. Returns the estimate that its lookup saved for it.
+    pub fn handle_file_created(&mut self, time: FileTime, now: Instant) -> Option<SpaceEstimate> {
+        self.handle_local_entry(time, now);
+
+        match std::mem::replace(&mut self.space.creation, CreationRun::Created(now)) {
+            CreationRun::Asked(estimate) => Some(estimate),
+            CreationRun::None | CreationRun::Created(_) => None,
+        }
+    }
+
+    /// Makes the next write ask again if the quota is nearly full. Other machines may use up the rest at any time.
+    pub(super) fn doubt_space(&mut self, now: Instant) {
+        if let Some(estimate) = &mut self.space.estimate
+            && is_scarce(estimate.free)
+        {
+            estimate.expires = now;
+        }
+    }
+
+    /// Returns the most that the pending changes and `bytes` more can add to a quota.
+    fn needed_space(&self, bytes: u64) -> QuotaAmount {
+        // Each version counts with its whole size, and so does a file without a name when it grows.
+        let counts_whole = self.lifecycle.is_versioned() || self.links.is_nameless();
+        let kept = self.base().filter(|_| counts_whole).map_or(0, |base| base.info.stored_bytes);
+        let files = u64::from(counts_whole || self.lifecycle.is_local());
+        QuotaAmount { bytes: kept + self.pending.dirty().data_bytes() + bytes, files }
+    }
+
+    /// Returns the part of the needed space that the ledger does not have yet.
+    fn missing_space(&self, bytes: u64) -> QuotaAmount {
+        let needed = self.needed_space(bytes);
+        let taken = self.pending.reservation.as_ref().map(|reservation| reservation.amount).unwrap_or_default();
+        QuotaAmount { bytes: needed.bytes.saturating_sub(taken.bytes), files: needed.files.saturating_sub(taken.files) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dirty::DirtyBytes;
+    use crate::state::tests::{created, known};
+
+    fn within(mut state: InodeState, bytes: u64, files: u64, ledger: &SpaceLedger) -> InodeState {
+        state.space.estimate = Some(SpaceEstimate::new(QuotaAmount { bytes, files }, ledger.settled(), Instant::now()));
+        state
+    }
+
+    #[test]
+    fn files_share_scarce_space_also_after_one_of_them_is_stored() {
+        let ledger = Arc::new(SpaceLedger::default());
+        let [mut first, second] = [known().0, known().0].map(|state| within(state, 100, 0, &ledger));
+        first.handle_write(0..60, DirtyBytes::Spilled, false, FileTime(2));
+        first.reserve_space(&ledger);
+        let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
+        assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
+        assert!(within(known().0, SCARCE_SPACE.bytes, u64::MAX, &ledger).has_space(SCARCE_SPACE.bytes, &ledger));
+        drop(first);
+        assert_eq!(fits(&second), [true, false]);
+        assert_eq!(fits(&within(second, 40, 0, &ledger)), [true, false]);
+    }
+
+    #[test]
+    fn a_new_file_needs_space_for_a_file() {
+        let ledger = SpaceLedger::default();
+        assert_eq!(
+            [0, 1].map(|files| within(created(false), 100, files, &ledger).has_space(0, &ledger)),
+            [false, true]
+        );
+    }
+}

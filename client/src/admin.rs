@@ -1,6 +1,6 @@
 //! Administration and long jobs: nodes, users and keys; mirrors, restores and verification.
 //!
-//! This layer builds on `files`, and adds methods such as [`Client::admin`](crate::Client::admin) to its types. It
+//! This layer builds on `files`, and adds methods such as [`Client::admin`] to its types. It
 //! returns values and typed errors.
 //!
 //! Deliberately absent: JSON reports, and advice that names a command.
@@ -15,4 +15,51 @@ pub(crate) mod references;
 pub(crate) mod restoring;
 pub(crate) mod rollback;
 pub mod secret_file;
+pub(crate) mod selection;
 pub(crate) mod verification;
+
+use crate::files::client::Client;
+use access::{Grants, Users};
+use access_key::AccessKeys;
+use cluster::Admin;
+use dfs_core::name::FileName;
+use joining::Joining;
+use mirror::Mirrors;
+
+impl Client {
+    /// Returns the operations that show and change the cluster itself.
+    #[must_use]
+    pub fn admin(&self) -> Admin<'_> {
+        Admin(&self.context)
+    }
+
+    /// Returns the operations on invitations, hosts and certificates.
+    #[must_use]
+    pub fn joining(&self) -> Joining<'_> {
+        Joining(&self.context)
+    }
+
+    /// Returns the operations on the mirror of a directory. `None` is the root of the tree.
+    #[must_use]
+    pub fn mirrors(&self, directory: Option<FileName>) -> Mirrors {
+        Mirrors(self.snapshots(directory))
+    }
+
+    /// Returns the operations on users and groups.
+    #[must_use]
+    pub fn users(&self) -> Users<'_> {
+        Users(&self.context)
+    }
+
+    /// Returns the operations on grants.
+    #[must_use]
+    pub fn grants(&self) -> Grants<'_> {
+        Grants(&self.context)
+    }
+
+    /// Returns the operations on access keys.
+    #[must_use]
+    pub fn access_keys(&self) -> AccessKeys<'_> {
+        AccessKeys(&self.context)
+    }
+}

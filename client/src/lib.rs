@@ -27,8 +27,14 @@
 //! [`Client::upload`] and [`Client::download`] take options, such as the number of copies or the range to read. An
 //! upload reads its bytes from a [`Source`]: a file, a pipe, a reader, memory or a type of your own.
 //!
-//! The types in [`report`] describe files and the cluster for operators, and can be serialised as JSON. A
-//! [`diagnosis`] says whether the cluster is healthy, and what to do if it is not.
+//! The crate has three layers, each in its own folder. A layer imports only those before it in this list (ADR 0070).
+//!
+//! 1. `files` is the library for files: [`Client`], [`Tree`], sessions, snapshots and objects.
+//! 2. `admin` has administration and long jobs: [`Admin`], [`Users`], [`Mirrors`], restores and verification.
+//! 3. `operator` has the sentences and the JSON for operators. A [`report`] describes files or the cluster, and a
+//!    [`diagnosis`] says whether the cluster is healthy.
+//!
+//! The first two layers return typed errors, such as [`ClientError`]. The module [`failure`] adds advice to them.
 //!
 //! Deliberately absent: actors, databases, arguments and terminals.
 
@@ -45,18 +51,20 @@ pub use operator::{diagnosis, failure, local_file, naming, rate_limit, report, w
 pub use admin::access::{Grants, Users};
 pub use admin::access_key::AccessKeys;
 pub use admin::cluster::{
-    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, Leaderless, LostReference, MemberDescriptions,
-    MetadataCheck, NodeChoice, NodeReport, PreparedDescent, UpgradeStatus,
+    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless, LostReference, MemberDescriptions,
+    MetadataCheck, NodeChoice, NodeLookupError, NodeReport, PrecautionError, PreparedDescent, ReferencesAtRisk,
+    UpgradeStatus,
 };
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
-    ComparedBytes, MirrorDifference, MirrorError, MirrorRunner, MirrorVerification, Mirrors, RoundLimits,
-    RoundProgress, TargetOptions,
+    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorRunner, MirrorVerification, Mirrors,
+    RoundLimits, RoundProgress, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
-pub use admin::rollback::{Rollback, RollbackRequest};
+pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
+pub use admin::selection::Selection;
 pub use admin::verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 pub use files::bucket::Buckets;
 pub use files::client::Client;
@@ -70,7 +78,7 @@ pub use files::progress::{AlreadyStored, Progress};
 pub use files::removal::Removal;
 pub use files::session::{Session, Sessions};
 pub use files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
-pub use files::snapshot::Snapshots;
+pub use files::snapshot::{SnapshotError, Snapshots};
 pub use files::source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
 pub use files::sparse::{LocalCopy, SparseLayout};
 pub use files::threads::ThreadTraffic;

@@ -179,7 +179,7 @@ impl Controller {
 async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo, Status> {
     match id.find(client).await? {
         Some(info) => Ok(info),
-        None => match id.volume.snapshots(client).create(&id.name).await {
+        None => match id.volume.snapshots(client).create(&id.name).await.map_err(Failure::from) {
             // A late request of a killed controller may have taken it meanwhile.
             Err(error) if error.kind != FailureKind::Unavailable => id.find(client).await?.ok_or_else(|| error.into()),
             created => Ok(created?),

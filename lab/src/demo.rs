@@ -139,8 +139,9 @@ async fn overwrite_and_restore(client: &Client, name: &FileName, journal: &mut J
 
     let (started, request) = (Instant::now(), RollbackRequest { snapshot: taken.name, part: None, to: None });
     let restored = snapshots.roll_back(&request, &|| ()).await?;
+    let files = restored.files;
     restored.check()?;
-    journal.add("restore", format!("{} from the snapshot", count(restored.files, "file", "files")), started);
+    journal.add("restore", format!("{} from the snapshot", count(files, "file", "files")), started);
     Ok(())
 }
 

@@ -167,7 +167,7 @@ impl<'m> MachineMirror<'m> {
     pub async fn add(&self, source: InvitedSource, options: &TargetOptions) -> Result<(), MirrorError> {
         let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
         self.mirrors().add(&source.client.mirrors(name), options).await?;
-        self.keep_keys(source).await.map_err(MirrorError::Failed)
+        self.keep_keys(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
     }
 
     /// Makes the next round compare both trees, with a new source if there is one.

@@ -1,5 +1,7 @@
 //! Checks the rules for dependencies: which crates may use each other, and that there is only one TLS library.
 
+mod client_layers;
+
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

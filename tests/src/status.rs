@@ -5,7 +5,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::{Admin, Client, ClientSettings, World};
 
 /// Sends requests with a new client. The waits of a test block the runtime, so a client would lose its connections.
-pub fn ask<T>(cluster: &Cluster, request: impl AsyncFnOnce(&Admin) -> T) -> T {
+pub fn ask<T>(cluster: &Cluster, request: impl AsyncFnOnce(Admin<'_>) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let (world, file) = (World::production("test"), ClusterFile::find(&cluster.path()).expect("a cluster file"));

@@ -1,11 +1,12 @@
 //! The operations on [`Users`], groups and [`Grants`].
 
+use crate::files::client::Client;
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use crate::files::listing::all_pages;
 use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::name::FileName;
-use dfs_core::wire::Request;
 use dfs_core::wire::metadata::Quota;
 use dfs_core::wire::metadata::{
     AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers, Principal,
@@ -15,11 +16,11 @@ use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
 use dfs_core::wire::metadata::{HOMES, ListEntry};
 
 /// The operations on users and groups. All but [`Users::who_am_i`] need an administrator. See
-/// [`Client::users`](crate::Client::users).
+/// [`Client::users`].
 #[derive(Clone, Copy, Debug)]
 pub struct Users<'c>(pub(crate) &'c ClientContext);
 
-/// The operations on the grants of directories. See [`Client::grants`](crate::Client::grants).
+/// The operations on the grants of directories. See [`Client::grants`].
 #[derive(Clone, Copy, Debug)]
 pub struct Grants<'c>(pub(crate) &'c ClientContext);
 
@@ -193,23 +194,7 @@ impl Grants<'_> {
     }
 }
 
-/// Requests pages until one is empty. `next` makes the request from the items so far.
-pub(crate) async fn all_pages<T, R: Request<Reply = Vec<T>>>(
-    client: &ClientContext,
-    subject: Subject<'_>,
-    next: impl Fn(&[T]) -> R,
-) -> Result<Vec<T>, ClientError> {
-    let mut all = Vec::new();
-    loop {
-        let request = next(&all);
-        match client.leader.ask(&request, subject).await? {
-            page if page.is_empty() => return Ok(all),
-            page => all.extend(page),
-        }
-    }
-}
-
-impl crate::Client {
+impl Client {
     /// Returns the directory to record as a user's home: `given`, or else the default home if none is recorded.
     ///
     /// Version 0.1.0 did not record the homes of its users.

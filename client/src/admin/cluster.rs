@@ -9,12 +9,14 @@ mod reference;
 mod retirement;
 mod revocation;
 mod upgrade;
+mod usage_check;
 
 pub use credential::PreparedDescent;
 use dfs_core::wire::metadata::GatewayInfo;
-pub use metadata_check::MetadataCheck;
-pub use node_choice::{InvalidNodeChoice, NodeChoice};
+pub use metadata_check::{MetadataCheck, ReferencesAtRisk};
+pub use node_choice::{InvalidNodeChoice, NodeChoice, NodeLookupError};
 pub use node_report::{Leaderless, NodeReport};
+pub use precaution::{LastCopies, PrecautionError};
 pub use reference::LostReference;
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
@@ -74,18 +76,18 @@ impl ClusterNodes {
 }
 
 /// The operations that show and change a cluster. See [`Client::admin`](crate::Client::admin).
-#[derive(Clone, Debug)]
-pub struct Admin(pub(crate) Arc<ClientContext>);
+#[derive(Clone, Copy, Debug)]
+pub struct Admin<'c>(pub(crate) &'c Arc<ClientContext>);
 
-impl Admin {
+impl Admin<'_> {
     /// Asks any one metadata node for the leader and the members of the metadata cluster. Works even if there is no
     /// leader.
-    pub async fn who_leads(&self) -> Result<Leadership, ClientError> {
+    pub async fn who_leads(self) -> Result<Leadership, ClientError> {
         self.0.leader.who_leads().await
     }
 
     /// Returns the id of the cluster. Asks any one metadata node, unless one has responded before.
-    pub async fn cluster_id(&self) -> Result<ClusterId, ClientError> {
+    pub async fn cluster_id(self) -> Result<ClusterId, ClientError> {
         let cluster = match self.0.endpoint.cluster() {
             None => self.who_leads().await?.cluster,
             known => known,
@@ -94,7 +96,7 @@ impl Admin {
     }
 
     /// Asks the leader for the members of the metadata cluster. Another node may not know the latest changes.
-    pub async fn members(&self) -> Result<Vec<NodeAddress>, ClientError> {
+    pub async fn members(self) -> Result<Vec<NodeAddress>, ClientError> {
         let page = self.0.leader.ask(&ListNodes { after: None }, Subject::Cluster).await?;
         let members: Vec<NodeAddress> = page.metadata.iter().map(|member| member.address).collect();
         self.0.leader.set_members(members.clone());
@@ -105,7 +107,7 @@ impl Admin {
     ///
     /// # Errors
     /// The node does not respond.
-    pub async fn path_mtu(&self, address: SocketAddr, role: Role, expected: u16) -> Result<u16, CallError> {
+    pub async fn path_mtu(self, address: SocketAddr, role: Role, expected: u16) -> Result<u16, CallError> {
         let (to, end) = (Destination { address, role, node: None }, Instant::now() + MTU_SEARCH);
         loop {
             self.0.peers.call(&to, ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + MTU_SEARCH).await?;
@@ -121,7 +123,7 @@ impl Admin {
     ///
     /// # Errors
     /// The node does not respond in time, or its role is not `role`.
-    pub async fn describe_node(&self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
+    pub async fn describe_node(self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
         let to = Destination { address, role, node: None };
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS);
         self.0.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await
@@ -129,7 +131,7 @@ impl Admin {
 
     /// Asks the metadata nodes that respond to the leader to describe themselves, all at the same time. Their version and
     /// their certificate are known only to them.
-    pub async fn describe_members(&self, members: &[MetadataNodeInfo]) -> MemberDescriptions {
+    pub async fn describe_members(self, members: &[MetadataNodeInfo]) -> MemberDescriptions {
         let addresses = members.iter().filter(|member| member.responds()).map(|member| member.address);
         let requests = addresses.map(|NodeAddress { node, address }| async move {
             Some((node, self.describe_node(address, Role::Metadata).await.ok()?))
@@ -139,12 +141,12 @@ impl Admin {
 
     /// Returns when the certificate of the cluster's authority expires.
     #[must_use]
-    pub fn authority_expires(&self) -> WallTime {
+    pub fn authority_expires(self) -> WallTime {
         self.0.endpoint.authority_expires()
     }
 
     /// Returns all metadata nodes and storage nodes of the cluster.
-    pub async fn nodes(&self) -> Result<ClusterNodes, ClientError> {
+    pub async fn nodes(self) -> Result<ClusterNodes, ClientError> {
         let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new(), gateways: Vec::new() };
         let mut after: Option<NodeId> = None;
         loop {
@@ -164,18 +166,18 @@ impl Admin {
     }
 
     /// Returns a summary of the state of the cluster. Needs a metadata leader; [`Admin::who_leads`] works without one.
-    pub async fn status(&self) -> Result<ClusterSummary, ClientError> {
+    pub async fn status(self) -> Result<ClusterSummary, ClientError> {
         self.0.leader.ask(&ClusterStatus {}, Subject::Cluster).await
     }
 
     /// Returns the health changes of a storage node, such as from alive to dead, that the current metadata leader has
     /// recorded.
-    pub async fn node_history(&self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
+    pub async fn node_history(self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
         self.0.leader.ask(&NodeHistory { node }, Subject::Cluster).await
     }
 
     /// Returns the settings that apply to the whole cluster, such as the default number of copies.
-    pub async fn settings(&self) -> Result<ClusterSettings, ClientError> {
+    pub async fn settings(self) -> Result<ClusterSettings, ClientError> {
         self.0.leader.ask(&ShowSettings {}, Subject::Cluster).await
     }
 
@@ -183,7 +185,7 @@ impl Admin {
     ///
     /// # Errors
     /// The new settings would contradict each other.
-    pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
+    pub async fn change_settings(self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
         self.0.ask_once(&ChangeSettings { changes }, Subject::Cluster).await
     }
 
@@ -191,7 +193,7 @@ impl Admin {
     ///
     /// # Errors
     /// The node does not respond at this address, or belongs to another cluster.
-    pub async fn add_metadata_node(&self, node: NodeAddress) -> Result<(), ClientError> {
+    pub async fn add_metadata_node(self, node: NodeAddress) -> Result<(), ClientError> {
         self.0.ask_once(&AddMetadataNode { node }, Subject::Cluster).await
     }
 
@@ -199,7 +201,7 @@ impl Admin {
     ///
     /// # Errors
     /// The other metadata nodes have no majority without it.
-    pub async fn remove_metadata_node(&self, node: NodeId) -> Result<(), ClientError> {
+    pub async fn remove_metadata_node(self, node: NodeId) -> Result<(), ClientError> {
         self.0.ask_once(&RemoveMetadataNode { node }, Subject::Cluster).await
     }
 
@@ -209,7 +211,7 @@ impl Admin {
     /// # Errors
     /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start again, because the
     /// leader has changed or has written a new Raft snapshot.
-    pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
+    pub async fn read_backup(self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }
 
@@ -218,7 +220,7 @@ impl Admin {
     ///
     /// # Errors
     /// The metadata was recovered again since.
-    pub async fn discard_unknown_chunks(&self, history: History) -> Result<(), ClientError> {
+    pub async fn discard_unknown_chunks(self, history: History) -> Result<(), ClientError> {
         self.0.leader.ask(&DiscardUnknown { history }, Subject::Cluster).await
     }
 
@@ -226,12 +228,12 @@ impl Admin {
     ///
     /// # Errors
     /// The node does not exist, or too few nodes would be left for the default number of copies.
-    pub async fn set_node_mode(&self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
+    pub async fn set_node_mode(self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
         self.0.ask_once(&SetNodeMode { node, mode }, Subject::Cluster).await
     }
 
     /// Finds out what erasure coding has saved and can save. Reads the records of all blobs.
-    pub async fn survey_coding(&self) -> Result<CodingSurvey, ClientError> {
+    pub async fn survey_coding(self) -> Result<CodingSurvey, ClientError> {
         let mut sum = CodingSurvey::default();
         loop {
             let page = self.0.leader.ask(&SurveyCoding { after: sum.next }, Subject::Cluster).await?;
@@ -245,7 +247,7 @@ impl Admin {
     /// Counts the live copies of all chunks, or the copies that the chunks on the node `without` have elsewhere. Reads only
     /// metadata. Calls `at_risk` for files that lack copies or are misplaced, more than once for large or composed ones.
     pub async fn count_copies(
-        &self,
+        self,
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
@@ -261,7 +263,7 @@ impl Admin {
     ///
     /// These references raise no alarm, or a drain of `without` does not wait for them.
     pub async fn count_all_copies(
-        &self,
+        self,
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk, bool),
     ) -> Result<ChunkTotals, ClientError> {
@@ -280,12 +282,12 @@ impl Admin {
 
     /// Returns the files with the fewest live copies. It costs little, because repair has found them already;
     /// [`Admin::count_copies`] reads all metadata and finds all.
-    pub async fn degraded_files(&self) -> Result<DegradedFiles, ClientError> {
+    pub async fn degraded_files(self) -> Result<DegradedFiles, ClientError> {
         self.0.leader.ask(&ListDegradedFiles {}, Subject::Cluster).await
     }
 
     /// Returns the events from the number `first` on with their numbers, oldest first.
-    pub async fn events(&self, mut first: u64) -> Result<Vec<(u64, Event)>, ClientError> {
+    pub async fn events(self, mut first: u64) -> Result<Vec<(u64, Event)>, ClientError> {
         let mut events = Vec::new();
         loop {
             let page = self.0.leader.ask(&ListEvents { first }, Subject::Cluster).await?;
@@ -296,7 +298,7 @@ impl Admin {
     }
 
     /// Returns up to `limit` receipts of repair, newest first.
-    pub async fn receipts(&self, filter: ReceiptFilter, limit: usize) -> Result<Vec<ReceiptRecord>, ClientError> {
+    pub async fn receipts(self, filter: ReceiptFilter, limit: usize) -> Result<Vec<ReceiptRecord>, ClientError> {
         let (mut receipts, mut next) = (Vec::new(), Some(u64::MAX));
         while let Some(before) = next.filter(|_| receipts.len() < limit) {
             let found = self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
@@ -308,7 +310,7 @@ impl Admin {
     }
 
     /// Explains the chunk in these ranges that is in the worst state. Returns `None` if they have no chunks.
-    pub async fn explain(&self, mut ranges: Vec<ExplainChunks>) -> Result<Option<ChunkExplanation>, ClientError> {
+    pub async fn explain(self, mut ranges: Vec<ExplainChunks>) -> Result<Option<ChunkExplanation>, ClientError> {
         let mut worst = None;
         while let Some(range) = ranges.pop() {
             let page = self.0.leader.ask(&range, Subject::Cluster).await?;

@@ -154,7 +154,7 @@ impl Joining<'_> {
     /// Returns the metadata nodes that respond but have not signed their own yet; then nothing is revoked.
     pub async fn rotate(&self, issuer: &SetIssuer) -> Result<Vec<NodeName>, ClientError> {
         self.set_issuer(issuer).await?;
-        let (admin, end) = (Admin(self.0.clone()), Instant::now() + ROTATION_WAIT);
+        let (admin, end) = (Admin(self.0), Instant::now() + ROTATION_WAIT);
         loop {
             // Members with the old issuer could no longer hear the leader, and so never learn of the new one.
             let members = admin.nodes().await?.metadata;

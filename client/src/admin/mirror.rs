@@ -13,16 +13,15 @@ mod verification;
 mod walk;
 
 pub use round::{RoundLimits, RoundProgress};
-pub use runner::MirrorRunner;
+pub use runner::{DescribeMirrorError, MirrorRunner};
 pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 
 use crate::admin::access::{Grants, Users};
 use crate::admin::joining::Joining;
+use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::snapshot::Snapshots;
+use crate::files::snapshot::{SnapshotError, Snapshots};
 use crate::files::tree::Tree;
-use crate::operator::failure::Failure;
-use crate::operator::report::mirror_name;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
@@ -95,9 +94,15 @@ pub enum MirrorError {
         /// Why.
         cause: Box<MirrorError>,
     },
-    /// A step with its own error message has failed, such as the restore of a snapshot.
-    #[error("{}", .0.message)]
-    Failed(Failure),
+    /// The directory could not be prepared for snapshots.
+    #[error(transparent)]
+    Snapshot(SnapshotError),
+    /// The open round was undone only in part.
+    #[error(transparent)]
+    Rollback(IncompleteRollback),
+    /// One of the caller's own steps failed, such as in the work that it passed to [`MirrorRunner::take_over`].
+    #[error(transparent)]
+    Caller(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl From<MirrorRefusal> for MirrorError {
@@ -172,7 +177,7 @@ impl Mirrors {
         loop {
             match self.0.tree.client.ask_once(&request, Subject::File(&request.directory)).await {
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
-                    self.0.prepare().await.map_err(MirrorError::Failed)?;
+                    self.0.prepare().await.map_err(MirrorError::Snapshot)?;
                 }
                 changed => return Ok(changed?),
             }
@@ -384,4 +389,13 @@ impl Mirrors {
     async fn role(&self) -> Result<TargetRole, MirrorError> {
         Ok(self.show().await?.target().cloned().ok_or(MirrorRefusal::NotTarget)?)
     }
+}
+
+/// Returns the name of a mirrored directory, or its id if the name is hidden.
+#[must_use]
+pub fn mirror_name(status: &MirrorStatus) -> String {
+    status
+        .directory
+        .as_ref()
+        .map_or_else(|| format!("the directory {}", status.place.root), |name| name.or_root().to_string())
 }

@@ -8,7 +8,6 @@ use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
 use crate::files::upload::StagedUpload;
 use crate::files::writer::{FileChange, FileWriter, Replace};
-use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::{FileName, NameBytes};
@@ -47,17 +46,30 @@ pub struct Rollback {
     pub failed: BTreeMap<NameBytes, ClientError>,
 }
 
+/// The error for a rollback that did not restore all names.
+#[derive(Debug, thiserror::Error)]
+#[error("{} not restored; the first is {first_name}: {cause}", count(*failed_names, "name was", "names were"))]
+pub struct IncompleteRollback {
+    /// Number of names that were not restored.
+    pub failed_names: u64,
+    /// The first of these names, relative to the restored directory.
+    pub first_name: NameBytes,
+    /// Why the first name was not restored.
+    pub cause: Box<ClientError>,
+}
+
 impl Rollback {
     /// Fails unless all names were restored.
     ///
     /// # Errors
     /// [`Rollback::failed`] is not empty.
-    pub fn check(&self) -> Result<(), Failure> {
-        let Some((name, error)) = self.failed.first_key_value() else { return Ok(()) };
-        let names = count(self.failed.len() as u64, "name was", "names were");
-        let kind = if error.kind() == ErrorKind::Denied { FailureKind::Denied } else { FailureKind::Refused };
-        Err(Failure::new(kind, format_args!("{names} not restored; the first is {name}: {error}"))
-            .hint("remove what is in the way, and run the same command again"))
+    pub fn check(mut self) -> Result<(), IncompleteRollback> {
+        let failed_names = self.failed.len() as u64;
+
+        match self.failed.pop_first() {
+            Some((first_name, cause)) => Err(IncompleteRollback { failed_names, first_name, cause: Box::new(cause) }),
+            None => Ok(()),
+        }
     }
 }
 

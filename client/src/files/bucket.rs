@@ -1,10 +1,11 @@
 //! The operations on [`Buckets`]: the top-level directories that S3 gateways serve.
 
-use crate::admin::access::all_pages;
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use crate::files::listing::all_pages;
 use crate::files::object::Objects;
 use dfs_core::id::InodeId;
+use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{
     BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket, FindBucket,
     FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
@@ -36,16 +37,13 @@ impl Buckets<'_> {
         self.0.ask_once(&RemoveBucket { bucket, keeps_files }, Subject::Cluster).await
     }
 
-    /// Returns what to do if the removal of a bucket has failed because of a file that no listing of objects shows.
-    pub async fn explain_not_empty(self, bucket: InodeId, error: &ClientError) -> Option<String> {
+    /// Returns the file that made the removal of a bucket fail with `error`, if no listing of objects shows it.
+    pub async fn find_hidden_file(self, bucket: InodeId, error: &ClientError) -> Option<NameBytes> {
         error.bucket_refusal().filter(|refusal| **refusal == BucketRefusal::NotEmpty)?;
         let keys =
             KeySelection { bucket, prefix: String::new(), delimiter: String::new(), after: String::new(), limit: 1 };
         let page = Objects(self.0).list(keys).await.ok().filter(|page| page.items.is_empty())?;
-        Some(format!(
-            "the bucket still has {}, which is a link or another file that S3 cannot show; remove it with `dfs-cli rm`",
-            page.hidden.0?
-        ))
+        page.hidden.0
     }
 
     /// Gives a bucket to another user. Only an administrator may do that.

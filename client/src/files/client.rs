@@ -2,11 +2,6 @@
 
 mod editing;
 
-use crate::admin::access::{Grants, Users};
-use crate::admin::access_key::AccessKeys;
-use crate::admin::cluster::Admin;
-use crate::admin::joining::Joining;
-use crate::admin::mirror::Mirrors;
 use crate::files::bucket::Buckets;
 use crate::files::cluster::{ClusterFile, ClusterFileStore};
 use crate::files::context::ClientContext;
@@ -54,7 +49,6 @@ use tokio::io::AsyncRead;
 pub struct Client {
     pub(crate) context: Arc<ClientContext>,
     tree: Tree,
-    admin: Admin,
 }
 
 impl Client {
@@ -65,7 +59,7 @@ impl Client {
     /// The cluster file is missing or invalid, or no metadata node responds.
     pub async fn connect(cluster: impl AsRef<Path>) -> Result<Client, ClientError> {
         let client = Client::from_file(&World::production("client"), cluster.as_ref(), ClientSettings::default())?;
-        client.admin().who_leads().await?;
+        client.context.leader.who_leads().await?;
         Ok(client)
     }
 
@@ -123,7 +117,7 @@ impl Client {
 
     fn with_context(context: ClientContext) -> Client {
         let context = Arc::new(context);
-        Client { tree: Tree::new(context.clone()), admin: Admin(context.clone()), context }
+        Client { tree: Tree::new(context.clone()), context }
     }
 
     /// Returns a client whose requests have the rights of `signer`. This client needs the certificate of a gateway.
@@ -148,18 +142,6 @@ impl Client {
         &self.tree
     }
 
-    /// Returns the operations that show and change the cluster itself.
-    #[must_use]
-    pub fn admin(&self) -> &Admin {
-        &self.admin
-    }
-
-    /// Returns the operations on invitations, hosts and certificates.
-    #[must_use]
-    pub fn joining(&self) -> Joining<'_> {
-        Joining(&self.context)
-    }
-
     /// Returns the operations on sessions and their locks.
     #[must_use]
     pub fn sessions(&self) -> Sessions<'_> {
@@ -172,24 +154,6 @@ impl Client {
         Snapshots { tree: self.tree().clone(), directory }
     }
 
-    /// Returns the operations on the mirror of a directory. `None` is the root of the tree.
-    #[must_use]
-    pub fn mirrors(&self, directory: Option<FileName>) -> Mirrors {
-        Mirrors(self.snapshots(directory))
-    }
-
-    /// Returns the operations on users and groups.
-    #[must_use]
-    pub fn users(&self) -> Users<'_> {
-        Users(&self.context)
-    }
-
-    /// Returns the operations on grants.
-    #[must_use]
-    pub fn grants(&self) -> Grants<'_> {
-        Grants(&self.context)
-    }
-
     /// Returns the operations on buckets.
     #[must_use]
     pub fn buckets(&self) -> Buckets<'_> {
@@ -200,12 +164,6 @@ impl Client {
     #[must_use]
     pub fn objects(&self) -> Objects<'_> {
         Objects(&self.context)
-    }
-
-    /// Returns the operations on access keys.
-    #[must_use]
-    pub fn access_keys(&self) -> AccessKeys<'_> {
-        AccessKeys(&self.context)
     }
 
     /// Returns the id of the cluster, once a metadata node has responded.

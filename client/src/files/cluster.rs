@@ -9,7 +9,7 @@
 //! key = "certs/client.key"
 //! ```
 //!
-//! In place of a path, a value can be the PEM text itself. A *client file*, which `dfs-cli users add` writes, has only such
+//! In place of a path, a value can be the PEM text itself. A *client file*, which an administrator issues, has only such
 //! values. It also has `cluster`, the id of the cluster, so that it is not used with another cluster of the same authority.
 //!
 //! In a cluster that signs certificates, the client writes renewed ones and the addresses of new metadata nodes into the file.

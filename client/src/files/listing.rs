@@ -115,3 +115,19 @@ pub(crate) async fn page<R: Request<Reply = EntryPage>>(
         }
     }
 }
+
+/// Requests pages until one is empty. `next` makes the request from the items so far.
+pub(crate) async fn all_pages<T, R: Request<Reply = Vec<T>>>(
+    client: &ClientContext,
+    subject: Subject<'_>,
+    next: impl Fn(&[T]) -> R,
+) -> Result<Vec<T>, ClientError> {
+    let mut all = Vec::new();
+    loop {
+        let request = next(&all);
+        match client.leader.ask(&request, subject).await? {
+            page if page.is_empty() => return Ok(all),
+            page => all.extend(page),
+        }
+    }
+}

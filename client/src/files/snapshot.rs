@@ -3,7 +3,6 @@
 use crate::files::error::{ClientError, Subject};
 use crate::files::listing;
 use crate::files::tree::Tree;
-use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -22,6 +21,17 @@ const DIFF_TRIES_MAX: u32 = 5;
 pub struct Snapshots {
     pub(crate) tree: Tree,
     pub(crate) directory: Option<FileName>,
+}
+
+/// Why a directory did not get a snapshot or a schedule.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    /// At least these files also have names outside of the directory.
+    #[error("these files also have hard links outside of the directory: {}", join_names(.0))]
+    CrossingLinks(Vec<FileName>),
 }
 
 impl Tree {
@@ -107,7 +117,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// Also if a file in the directory has a name outside of it.
-    pub async fn create(&self, name: &str) -> Result<SnapshotInfo, Failure> {
+    pub async fn create(&self, name: &str) -> Result<SnapshotInfo, SnapshotError> {
         self.ask_when_ready(CreateSnapshot { directory: self.target(), name: name.to_owned() }).await
     }
 
@@ -115,7 +125,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// Those of [`Snapshots::create`].
-    pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, Failure> {
+    pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, SnapshotError> {
         let now = self.tree.client.world.wall_clock.now();
         self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000)).await
     }
@@ -124,11 +134,11 @@ impl Snapshots {
     ///
     /// # Errors
     /// Those of [`Snapshots::create`], or this client is no administrator.
-    pub async fn set_schedule(&self, schedule: SnapshotSchedule) -> Result<(), Failure> {
+    pub async fn set_schedule(&self, schedule: SnapshotSchedule) -> Result<(), SnapshotError> {
         self.ask_when_ready(SetSnapshotSchedule { directory: self.target(), schedule }).await
     }
 
-    async fn ask_when_ready<R: Clone>(&self, request: R) -> Result<<Once<R> as Request>::Reply, Failure>
+    async fn ask_when_ready<R: Clone>(&self, request: R) -> Result<<Once<R> as Request>::Reply, SnapshotError>
     where
         Once<R>: Request,
     {
@@ -141,18 +151,13 @@ impl Snapshots {
         }
     }
 
-    pub(crate) async fn prepare(&self) -> Result<(), Failure> {
+    pub(crate) async fn prepare(&self) -> Result<(), SnapshotError> {
         let request = PrepareSnapshots { directory: self.target() };
         loop {
             match self.tree.client.leader.ask(&request, Subject::File(&request.directory)).await? {
                 RootReadiness::Checking => {}
                 RootReadiness::Ready => return Ok(()),
-                RootReadiness::CrossingLinks(names) => {
-                    let names = Vec::from_iter(names.iter().map(ToString::to_string)).join(", ");
-                    let message = format!("these files also have hard links outside of the directory: {names}");
-                    return Err(Failure::new(FailureKind::Refused, message)
-                        .hint("replace them by copies, or take the snapshot of a directory above all their names"));
-                }
+                RootReadiness::CrossingLinks(names) => return Err(SnapshotError::CrossingLinks(names)),
             }
         }
     }
@@ -172,4 +177,8 @@ impl Snapshots {
     pub async fn diff(&self, from: &str, to: Option<&str>) -> Result<Vec<Difference>, ClientError> {
         Ok(self.tree.differences(&self.target(), (from, to), usize::MAX).await?.unwrap_or_default())
     }
+}
+
+fn join_names(names: &[FileName]) -> String {
+    Vec::from_iter(names.iter().map(ToString::to_string)).join(", ")
 }

@@ -1,18 +1,13 @@
-//! Usage and quotas. The cluster keeps the sums of each directory, so no call reads a tree, except [`Admin::check_usage`].
+//! Usage and quotas. The cluster keeps the sums of each directory, so no call reads a tree.
 
-use crate::admin::cluster::Admin;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AbortUpload, CheckUsage, FileTarget, ListQuotas, ListUsage, Quota, QuotaChange, QuotaPage, SetQuota, ShowSpace,
-    ShowUsage, Space, TargetUsage, UsagePage,
+    AbortUpload, FileTarget, ListQuotas, ListUsage, Quota, QuotaChange, QuotaPage, SetQuota, ShowSpace, ShowUsage,
+    Space, TargetUsage, UsagePage,
 };
-use std::collections::BTreeSet;
-
-/// Maximum number of directories that a check of the sums returns.
-const WRONG_SUMS_MAX: usize = 1000;
 
 impl Tree {
     /// Returns the usage of a directory or file, and the quotas that apply to it.
@@ -66,30 +61,6 @@ impl Tree {
             // Only an administrator learns whether an upload is closed, or hidden from it.
             Err(ClientError::UploadGone { .. } | ClientError::Refused(Refusal::UploadGone)) => Ok(false),
             aborted => aborted,
-        }
-    }
-}
-
-impl Admin {
-    /// Recomputes the sums of all directories, and returns those whose recorded sums differ.
-    pub async fn check_usage(&self) -> Result<BTreeSet<InodeId>, ClientError> {
-        let suspects = self.find_wrong_sums().await?;
-        // Writes that cancel each other can make a large directory look wrong once.
-        Ok(if suspects.is_empty() { suspects } else { &suspects & &self.find_wrong_sums().await? })
-    }
-
-    async fn find_wrong_sums(&self) -> Result<BTreeSet<InodeId>, ClientError> {
-        let (mut wrong, mut request) = (BTreeSet::new(), CheckUsage { from: None });
-        loop {
-            let checked = self.0.leader.ask(&request, Subject::Cluster).await?;
-            wrong.extend(checked.wrong.into_iter().take(WRONG_SUMS_MAX - wrong.len()));
-            if checked.next.is_none() || wrong.len() == WRONG_SUMS_MAX {
-                return Ok(wrong);
-            }
-            if checked.next == request.from {
-                return Err(ClientError::InvalidReply("the check of usage does not advance"));
-            }
-            request.from = checked.next;
         }
     }
 }

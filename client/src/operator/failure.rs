@@ -1,13 +1,19 @@
 //! An error as a person reads it: what went wrong, and what to do.
 //!
-//! The operations of this library return a [`ClientError`](crate::ClientError), which programs match on. Tools that combine them
-//! with work on local files and processes end with a [`Failure`], which is only shown, or sorted by its kind.
+//! The lower layers return typed errors, such as [`ClientError`], which programs match on. Each converts into a
+//! [`Failure`], which adds the advice. Tools only show a failure, or sort it by its kind.
 
 mod advice;
+mod bucket;
 mod mirror;
+mod node;
+mod snapshot;
 
-pub use advice::{NEW_INVITATION, SET_CLOCK, no_such_node, of_directory, of_upload, where_to_look};
+pub use advice::{NEW_INVITATION, SET_CLOCK, of_directory, of_upload, where_to_look};
+pub use mirror::of_mirror;
+pub use node::no_such_node;
 
+use crate::files::error::ClientError;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::Path;
@@ -119,12 +125,7 @@ fn one_line(text: &str) -> String {
 ///
 /// # Errors
 /// The command stopped early, or `failed` is not zero.
-pub fn check_complete(
-    done: &str,
-    change: &str,
-    failed: u64,
-    stopped: Option<crate::ClientError>,
-) -> Result<(), Failure> {
+pub fn check_complete(done: &str, change: &str, failed: u64, stopped: Option<ClientError>) -> Result<(), Failure> {
     if let Some(error) = stopped {
         let failure = Failure::from(error);
         return Err(Failure { message: format!("{done}, then stopped: {}", failure.message), ..failure });

@@ -8,7 +8,7 @@
 //! A round can be abandoned at any point, so a restart is always safe. The supervisor never gives up: only this process
 //! knows why its runner failed, and the next runner reports that to the leader for `status`.
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{self, Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits};
 use dfs_core::backoff::Backoff;
 use dfs_core::id::KeyId;
@@ -95,7 +95,7 @@ impl MirrorState {
         if let Some(failure) = self.last_failure() {
             runner.set_failure(failure);
         }
-        runner.run().await;
+        runner.run(failure::of_mirror).await;
 
         let _ = self.exit.try_send(target.key_id());
         std::future::pending().await

@@ -220,14 +220,14 @@ impl Interfaces for SimulatedInterfaces<'_> {
 
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {
         let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
-        snapshots.create(name).await.map(drop).map_err(|failure| failure.message)
+        snapshots.create(name).await.map(drop).map_err(|error| error.to_string())
     }
 
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
         let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
         let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
         let done = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
-        done.check().map_err(|failure| failure.message)
+        done.check().map_err(|error| error.to_string())
     }
 
     async fn mirror(&mut self) -> Result<&mut Self, String> {

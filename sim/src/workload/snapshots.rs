@@ -111,7 +111,7 @@ impl<'w> SnapshotOperator<'w> {
         client.grants().grant(directory.clone(), principal.clone(), Rights::ALL).await?;
         let files = self.judge.shared.oracle.acknowledged_files();
         self.judge.shared.snapshot_times.lock().push(tokio::time::Instant::now());
-        client.snapshots(None).create(&name).await.map_err(|failure| failure.message)?;
+        client.snapshots(None).create(&name).await.map_err(|error| error.to_string())?;
         let lent = tenant.client().tree().stat(inside(&name, &file.name)?).await?;
         tenant.client().download(&lent, &DownloadRequest::default())?.read_all().await?;
         client.grants().revoke(directory, principal, Rights::ALL).await?;

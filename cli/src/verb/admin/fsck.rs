@@ -5,9 +5,8 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
-use dfs_client::MetadataCheck;
 use dfs_client::failure::Failure;
-use dfs_client::report::ReferencesAtRisk;
+use dfs_client::{MetadataCheck, ReferencesAtRisk};
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 
 const EXAMPLES: &str = "\

@@ -8,8 +8,8 @@ use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::naming::remote_path::{RemotePath, Selection};
-use dfs_client::{ClientError, Tree};
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::{ClientError, Selection, Tree};
 use dfs_core::wire::metadata::ListUploads;
 
 const EXAMPLES: &str = "\

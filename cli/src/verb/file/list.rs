@@ -9,12 +9,12 @@ use crate::view::table::Table;
 use crate::view::terminal::{Stream, Tone};
 use clap::{ArgAction, Args};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::naming::remote_path::{RemotePath, Selection};
+use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::{
     DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport, UploadListReport, chunk_count,
 };
-use dfs_client::{Client, ClientError, NameBytes};
+use dfs_client::{Client, ClientError, NameBytes, Selection};
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
 use dfs_core::name::FileName;

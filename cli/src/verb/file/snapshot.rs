@@ -244,7 +244,7 @@ impl RestoreArgs {
             count(files, "file", "files"),
             count(removed, "name", "names")
         ));
-        done.check()
+        Ok(done.check()?)
     }
 }
 

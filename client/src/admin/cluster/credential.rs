@@ -1,10 +1,11 @@
 //! Operations on credentials: those created with a given key (its descendants), and those that wait after a recovery.
 
 use super::Admin;
-use crate::admin::access::{Grants, all_pages};
+use crate::admin::access::Grants;
 use crate::admin::access_key::AccessKeys;
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
+use crate::files::listing::all_pages;
 use dfs_core::descent::{Ancestor, Descendant, Descent, Fate};
 use dfs_core::id::{KeyId, NodeId, NodeName};
 use dfs_core::refusal::Refusal;
@@ -38,17 +39,17 @@ impl PreparedDescent {
     }
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Lists all credentials. A leader of release 0.1.0 lists only the keys that it has certified.
-    pub async fn credentials(&self) -> Result<Vec<CredentialInfo>, ClientError> {
+    pub async fn credentials(self) -> Result<Vec<CredentialInfo>, ClientError> {
         let next = |all: &[CredentialInfo]| ListCredentials { after: all.last().map(|last| last.credential.id()) };
-        match all_pages(&self.0, Subject::Cluster, next).await {
+        match all_pages(self.0, Subject::Cluster, next).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => self.certified_keys().await,
             listed => listed,
         }
     }
 
-    async fn certified_keys(&self) -> Result<Vec<CredentialInfo>, ClientError> {
+    async fn certified_keys(self) -> Result<Vec<CredentialInfo>, ClientError> {
         let revoked = self.revocations().await?;
         let describe = |(key, holder): (KeyId, KeyHolder)| {
             let is_revoked = revoked.contains(&Revoked::Key(key))
@@ -57,12 +58,12 @@ impl Admin {
             let (host, credential) = (holder.host.clone(), Credential::of_key(key, holder));
             CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host }
         };
-        Ok(Joining(&self.0).holders().await?.into_iter().map(describe).collect())
+        Ok(Joining(self.0).holders().await?.into_iter().map(describe).collect())
     }
 
     /// Finds the credentials that descend from a key, user or host. Call this before the ancestor is revoked or removed.
     pub async fn prepare_descent(
-        &self,
+        self,
         ancestor: Ancestor,
         made_since: Option<WallTime>,
     ) -> Result<PreparedDescent, ClientError> {
@@ -79,7 +80,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if descendants keep making new ones.
-    pub async fn end_descendants(&self, mut prepared: PreparedDescent) -> Result<Vec<Descendant>, ClientError> {
+    pub async fn end_descendants(self, mut prepared: PreparedDescent) -> Result<Vec<Descendant>, ClientError> {
         // For each credential that was tried, whether it has ended.
         let mut tried = BTreeMap::new();
         for _ in 0..ROUNDS_MAX {
@@ -107,17 +108,17 @@ impl Admin {
     }
 
     /// Ends one credential. Returns false for a grant on a directory in the trash, which cannot be changed.
-    async fn end(&self, credential: &Credential) -> Result<bool, ClientError> {
+    async fn end(self, credential: &Credential) -> Result<bool, ClientError> {
         let ended = match credential {
             Credential::UserKey(key, _)
             | Credential::NodeKey(key, _)
             | Credential::HostKey(key, _)
             | Credential::Issuer { key, .. } => self.revoke_key(*key).await.map(drop),
-            Credential::Invitation(info) => Joining(&self.0).revoke_invitation(info.key).await.map(drop),
-            Credential::AccessKey(info) => AccessKeys(&self.0).revoke(&info.id).await.map(drop),
+            Credential::Invitation(info) => Joining(self.0).revoke_invitation(info.key).await.map(drop),
+            Credential::AccessKey(info) => AccessKeys(self.0).revoke(&info.id).await.map(drop),
             Credential::Grant(grant) => {
                 let directory = FileTarget::Inode(grant.directory);
-                Grants(&self.0).revoke(directory, grant.principal.clone(), grant.rights).await.map(drop)
+                Grants(self.0).revoke(directory, grant.principal.clone(), grant.rights).await.map(drop)
             }
         };
         match ended {
@@ -131,7 +132,7 @@ impl Admin {
     }
 
     /// Returns what the cluster waits for after a recovery.
-    pub async fn admission_waits(&self) -> Result<AdmissionWaits, ClientError> {
+    pub async fn admission_waits(self) -> Result<AdmissionWaits, ClientError> {
         match self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(AdmissionWaits::default()),
             waits => waits,
@@ -143,7 +144,7 @@ impl Admin {
     ///
     /// # Errors
     /// The key is revoked, or it does not wait and no holder is given.
-    pub async fn admit_key(&self, key: KeyId, holder: Option<KeyHolder>) -> Result<bool, ClientError> {
+    pub async fn admit_key(self, key: KeyId, holder: Option<KeyHolder>) -> Result<bool, ClientError> {
         match self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(false),
             admitted => admitted,
@@ -153,13 +154,13 @@ impl Admin {
     /// After a recovery, stops waiting for the revocation lists of these storage nodes.
     ///
     /// A key whose revocation only these nodes know is valid again until they return.
-    pub async fn skip_revocation_lists(&self, nodes: Vec<NodeId>) -> Result<(), ClientError> {
+    pub async fn skip_revocation_lists(self, nodes: Vec<NodeId>) -> Result<(), ClientError> {
         self.0.leader.ask(&SkipRevocationLists { nodes }, Subject::Cluster).await
     }
 
     /// Tells the cluster on which host the key of this client was made, so that it ends when that host is removed. Any user can
     /// do this, once. Does nothing before format level 2.
-    pub async fn set_key_host(&self, host: &str) -> Result<(), ClientError> {
+    pub async fn set_key_host(self, host: &str) -> Result<(), ClientError> {
         match self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(()),
             set => set,

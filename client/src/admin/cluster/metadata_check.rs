@@ -2,16 +2,16 @@
 
 use super::Admin;
 use crate::files::error::ClientError;
-use crate::operator::failure::{Failure, FailureKind};
-use crate::operator::report::{FsckReport, ReferencesAtRisk, unchecked_nodes};
-use dfs_core::id::InodeId;
+use dfs_core::id::{InodeId, NodeName};
 use dfs_core::refusal::Refusal;
-use dfs_core::unit::count;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
-use std::collections::BTreeSet;
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of references in each list.
 const FILES_MAX: usize = 1_000_000;
+
+/// The sums over each reference's blobs, keyed by the reference's display text.
+pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
 
 /// The result of [`Admin::check_metadata`].
 #[derive(Debug)]
@@ -28,9 +28,9 @@ pub struct MetadataCheck {
     pub wrong_usage: Option<BTreeSet<InodeId>>,
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Checks the whole cluster. With `only_unavailable`, the lists have only what cannot be read now.
-    pub async fn check_metadata(&self, only_unavailable: bool) -> Result<MetadataCheck, ClientError> {
+    pub async fn check_metadata(self, only_unavailable: bool) -> Result<MetadataCheck, ClientError> {
         let (mut files, mut others) = (ReferencesAtRisk::new(), ReferencesAtRisk::new());
         let add = |file: FileAtRisk, is_counted: bool| {
             let list = if is_counted { &mut files } else { &mut others };
@@ -56,39 +56,11 @@ impl MetadataCheck {
     pub fn is_cut(&self) -> bool {
         self.files.len().max(self.others.len()) == FILES_MAX
     }
+}
 
-    /// Returns the report for JSON.
-    #[must_use]
-    pub fn report(&self) -> FsckReport {
-        let lists = [&self.files, &self.others];
-        FsckReport::new(self.totals, lists, self.is_cut(), &self.unchecked_nodes, self.wrong_usage.as_ref())
-    }
-
-    /// Judges the result.
-    ///
-    /// # Errors
-    /// A chunk has too few live copies, or the usage of a directory is wrong.
-    pub fn verdict(&self) -> Result<(), Failure> {
-        let MetadataCheck { totals, wrong_usage, .. } = self;
-        if let Some(first) = wrong_usage.iter().flatten().next().filter(|_| totals.unavailable == 0) {
-            let directories = count(wrong_usage.iter().flatten().count() as u64, "directory", "directories");
-            return Err(Failure::new(
-                FailureKind::Integrity,
-                format_args!("the usage of {directories} is wrong, first of inode {first}"),
-            )
-            .hint("this is a bug, please report it; files are not affected, but `du` and quotas are"));
-        }
-        let have = |chunks| count(chunks, "chunk has", "chunks have");
-        match (totals.unavailable, totals.under_replicated) {
-            (0, 0) => Ok(()),
-            (0, chunks) => {
-                Err(Failure::new(FailureKind::Incomplete, format_args!("{} too few live copies", have(chunks)))
-                    .hint("`dfs-cli status` shows the progress of repair"))
-            }
-            (chunks, _) => Err(Failure::new(FailureKind::Integrity, format_args!("{} no live copy", have(chunks)))
-                .hint(
-                    "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost",
-                )),
-        }
-    }
+/// Returns the names of the storage nodes whose replicas may count although they are missing.
+fn unchecked_nodes(nodes: &[StorageNodeInfo]) -> Vec<String> {
+    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
+    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
+    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
 }

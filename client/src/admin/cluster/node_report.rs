@@ -1,8 +1,6 @@
 //! Asks nodes about themselves. That also works while the cluster has no leader.
 
 use super::{Admin, ClusterNodes};
-use crate::operator::diagnosis::Diagnosis;
-use crate::operator::report::{LeaderlessReport, ProcessReport};
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
 use futures_util::StreamExt;
@@ -23,13 +21,6 @@ pub struct NodeReport {
     pub description: Result<NodeDescription, String>,
 }
 
-impl NodeReport {
-    /// Returns the report for JSON.
-    pub fn process(&self) -> ProcessReport {
-        ProcessReport::new(self.name, self.address, self.description.as_ref().map_err(String::as_str))
-    }
-}
-
 /// What the metadata nodes report while the cluster has no leader.
 pub struct Leaderless {
     /// What the first metadata node that responded knows about the last leader.
@@ -39,45 +30,21 @@ pub struct Leaderless {
 }
 
 impl Leaderless {
-    /// Returns the diagnosis on one line, as the advice of an error.
-    #[must_use]
-    pub fn hint(&self) -> String {
-        let line = |problem: &crate::operator::diagnosis::Problem| {
-            let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
-            format!("{}: {}{command}", problem.message, problem.advice)
-        };
-        self.diagnosis().reason().map(line).unwrap_or_default()
-    }
-
     /// Returns what the members that respond say about themselves.
     pub fn descriptions(&self) -> Vec<&NodeDescription> {
         self.members.iter().filter_map(|member| member.description.as_ref().ok()).collect()
     }
-
-    /// Returns why there is no leader, and what to do.
-    pub fn diagnosis(&self) -> Diagnosis {
-        Diagnosis::without_leader(&self.leadership, &self.descriptions())
-    }
-
-    /// Returns the report for JSON.
-    pub fn report(&self) -> LeaderlessReport {
-        LeaderlessReport::new(
-            &self.leadership,
-            &self.diagnosis(),
-            self.members.iter().map(NodeReport::process).collect(),
-        )
-    }
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Requests the report of one node, without retries.
-    pub async fn node_report(&self, name: NodeName, address: SocketAddr) -> NodeReport {
+    pub async fn node_report(self, name: NodeName, address: SocketAddr) -> NodeReport {
         let description = self.describe_node(address, name.role).await.map_err(|error| error.to_string());
         NodeReport { name, address, description }
     }
 
     /// Requests the reports of all nodes in a cluster. Returns metadata nodes first, then storage nodes.
-    pub async fn node_reports(&self, nodes: &ClusterNodes) -> Vec<NodeReport> {
+    pub async fn node_reports(self, nodes: &ClusterNodes) -> Vec<NodeReport> {
         let metadata = nodes.metadata.iter().map(|node| (NodeName::metadata(node.address.node), node.address.address));
         let storage = nodes.storage.iter().map(|node| (NodeName::storage(node.address.node), node.address.address));
         let requests = metadata.chain(storage).map(|(name, address)| self.node_report(name, address));
@@ -85,7 +52,7 @@ impl Admin {
     }
 
     /// Asks each metadata node about itself. Returns `None` if no node names the members.
-    pub async fn leaderless(&self) -> Option<Leaderless> {
+    pub async fn leaderless(self) -> Option<Leaderless> {
         let leadership = self.who_leads().await.ok()?;
         let members = leadership.members.iter();
         let requests = members.map(|member| self.node_report(NodeName::metadata(member.node), member.address));

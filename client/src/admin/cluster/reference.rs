@@ -18,9 +18,9 @@ pub struct LostReference {
     group: GroupId,
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Returns the first references of a blob. A leader of release 0.1.0 returns none.
-    pub async fn references_of(&self, blob: BlobNumber) -> Result<Vec<BlobReference>, ClientError> {
+    pub async fn references_of(self, blob: BlobNumber) -> Result<Vec<BlobReference>, ClientError> {
         match self.0.leader.ask(&FindReferences { blob }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(Vec::new()),
             references => references,
@@ -31,7 +31,7 @@ impl Admin {
     /// true. Among references that share a blob, only the most important are found. Returns `None` if there are lost chunks, but the
     /// cluster is at format level 1 and cannot say whose they are.
     pub async fn lost_references(
-        &self,
+        self,
         limit: usize,
         is_wanted: impl Fn(&BlobReference) -> bool,
     ) -> Result<Option<Vec<LostReference>>, ClientError> {
@@ -51,7 +51,7 @@ impl Admin {
     }
 
     /// Gives up a reference, unless its chunk has a copy again. Returns `None` if it is gone.
-    pub async fn give_up(&self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
+    pub async fn give_up(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
         match self.0.ask_once(&GiveUp { reference: lost.reference.id, lost: lost.group }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),
             fate => fate.map(Some),

@@ -1,9 +1,8 @@
 //! Takes storage nodes out of service: checks a maintenance before it begins, and follows a drain.
 
-use super::{Admin, ClusterNodes};
+use super::{Admin, ClusterNodes, PrecautionError};
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
-use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::erasure::{SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::health::Problem;
@@ -49,12 +48,12 @@ impl DrainProgress {
     }
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Begins to drain these storage nodes, unless the cluster needs one of them when the others are gone.
     ///
     /// # Errors
     /// The same as for [`Admin::set_node_mode`].
-    pub async fn begin_drains(&self, nodes: &[NodeId]) -> Result<(), ClientError> {
+    pub async fn begin_drains(self, nodes: &[NodeId]) -> Result<(), ClientError> {
         self.check_retirement(nodes, NodeMode::Draining).await?;
         for node in nodes {
             self.set_node_mode(*node, NodeMode::Draining).await?;
@@ -66,7 +65,7 @@ impl Admin {
     ///
     /// # Errors
     /// The refusal that the last of them would get.
-    pub async fn check_retirement(&self, nodes: &[NodeId], mode: NodeMode) -> Result<(), ClientError> {
+    pub async fn check_retirement(self, nodes: &[NodeId], mode: NodeMode) -> Result<(), ClientError> {
         let (all, settings) = (self.nodes().await?.storage, self.settings().await?);
         let (leaving, others): (Vec<_>, Vec<_>) =
             all.iter().filter(|info| info.mode.stays()).partition(|info| nodes.contains(&info.address.node));
@@ -83,7 +82,7 @@ impl Admin {
     ///
     /// # Errors
     /// They cannot, or the cluster cannot be asked.
-    pub async fn check_stripes_fit(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+    pub async fn check_stripes_fit(self, nodes: &[NodeId]) -> Result<(), PrecautionError> {
         let all = self.nodes().await?.storage;
         let others = all.iter().filter(|info| info.mode.stays() && !nodes.contains(&info.address.node));
         let others = Vec::from_iter(others.map(|info| info.location.domains()));
@@ -91,8 +90,7 @@ impl Admin {
             && let Some(shortage) = SpreadShortage::of(&others)
             && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
         {
-            return Err(Failure::new(FailureKind::Refused, format!("the coded data would not fit: {shortage}"))
-                .hint("add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for the copies"));
+            return Err(PrecautionError::StripesDoNotFit(shortage));
         }
         Ok(())
     }
@@ -101,7 +99,7 @@ impl Admin {
     ///
     /// # Errors
     /// They have not, or the cluster cannot be asked.
-    pub async fn check_space(&self, nodes: &[NodeId]) -> Result<(), Failure> {
+    pub async fn check_space(self, nodes: &[NodeId]) -> Result<(), PrecautionError> {
         self.check_stripes_fit(nodes).await?;
         let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
         let space = |info: &StorageNodeInfo| {
@@ -112,17 +110,14 @@ impl Admin {
         let Some(lacking) = capacity::lacking_space(before.filter_map(space).collect(), nodes, replication) else {
             return Ok(());
         };
-        let message = format!("the other disks lack about {lacking} for the data, so nothing was changed");
-        Err(Failure::new(FailureKind::Refused, message).hint(
-            "add a disk with `dfs-cli disks add`, or delete and purge files; `dfs-cli drain` begins without this check",
-        ))
+        Err(PrecautionError::TooLittleSpace(lacking))
     }
 
     /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.
     ///
     /// # Errors
     /// The node does not exist.
-    pub async fn drain_progress(&self, node: NodeId, began: Instant) -> Result<DrainProgress, ClientError> {
+    pub async fn drain_progress(self, node: NodeId, began: Instant) -> Result<DrainProgress, ClientError> {
         let (has_uploads, draining_for) = (self.status().await?.open_uploads > 0, began.elapsed());
         let nodes = self.nodes().await?.storage;
         let (info, staying) = (find(&nodes, node)?.clone(), nodes.iter().filter(|info| info.mode.stays()).count());
@@ -150,7 +145,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`], or the node does not exist.
-    pub async fn begin_maintenance(&self, node: NodeId, time: Duration) -> Result<(), ClientError> {
+    pub async fn begin_maintenance(self, node: NodeId, time: Duration) -> Result<(), ClientError> {
         let before = self.nodes().await?.storage;
         let mode = find(&before, node)?.mode;
         self.check_maintenance(node).await?;
@@ -172,7 +167,7 @@ impl Admin {
 
     /// Begins the maintenance of storage nodes and metadata nodes, even if chunks or writes become unavailable.
     pub async fn force_maintenance(
-        &self,
+        self,
         nodes: &[NodeId],
         members: &BTreeSet<NodeId>,
         time: Duration,
@@ -188,17 +183,13 @@ impl Admin {
     }
 
     /// Returns the metadata nodes on the host with the name `host`, and on the hosts of which `storage` has all storage nodes.
-    pub async fn members_beside(
-        &self,
-        host: Option<&str>,
-        storage: &[NodeId],
-    ) -> Result<BTreeSet<NodeId>, ClientError> {
+    pub async fn members_beside(self, host: Option<&str>, storage: &[NodeId]) -> Result<BTreeSet<NodeId>, ClientError> {
         let nodes = self.nodes().await?;
         let mut found =
             members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| storage.contains(&node.address.node));
         // Search the key holders too: a host without storage nodes is named only there.
         if host.is_some() {
-            let holders = match Joining(&self.0).holders().await {
+            let holders = match Joining(self.0).holders().await {
                 Err(ClientError::Refused(Refusal::NotPermitted)) => Vec::new(),
                 holders => holders?,
             };
@@ -219,7 +210,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable, or a node does not exist.
     pub async fn begin_joint_maintenance(
-        &self,
+        self,
         storage: &[NodeId],
         members: &BTreeSet<NodeId>,
         time: Duration,
@@ -255,7 +246,7 @@ impl Admin {
     /// Records that metadata nodes are in maintenance `until` then, without any check. Returns all that are in maintenance. Before
     /// format level 2, the cluster records none.
     pub async fn excuse_members(
-        &self,
+        self,
         nodes: impl IntoIterator<Item = NodeId>,
         until: ClusterTime,
     ) -> Result<Vec<NodeId>, ClientError> {
@@ -263,7 +254,7 @@ impl Admin {
     }
 
     /// Puts the gateways of a host into maintenance for `time`, or ends it if that is zero. Returns them.
-    pub async fn excuse_gateways(&self, host: &str, time: Duration) -> Result<Vec<NodeName>, ClientError> {
+    pub async fn excuse_gateways(self, host: &str, time: Duration) -> Result<Vec<NodeName>, ClientError> {
         let status = self.status().await?;
         let own = status.gateways.iter().filter(|gateway| gateway.host == host);
         let own: Vec<_> = own.map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node }).collect();
@@ -274,14 +265,14 @@ impl Admin {
         Ok(own)
     }
 
-    async fn excuse(&self, nodes: Vec<NodeName>, until: ClusterTime) -> Result<Vec<NodeId>, ClientError> {
+    async fn excuse(self, nodes: Vec<NodeName>, until: ClusterTime) -> Result<Vec<NodeId>, ClientError> {
         match self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(Vec::new()),
             excused => excused,
         }
     }
 
-    async fn check_members(&self, leaving: &BTreeSet<NodeId>, excused: &[NodeId]) -> Result<(), ClientError> {
+    async fn check_members(self, leaving: &BTreeSet<NodeId>, excused: &[NodeId]) -> Result<(), ClientError> {
         if leaving.is_empty() {
             return Ok(());
         }
@@ -300,7 +291,7 @@ impl Admin {
     /// Returns the nodes once each metadata node has responded to the leader again or counts as silent.
     ///
     /// Without this wait, a node that has just stopped would still count as working.
-    async fn confirmed_nodes(&self) -> Result<ClusterNodes, ClientError> {
+    async fn confirmed_nodes(self) -> Result<ClusterNodes, ClientError> {
         let began = Instant::now();
         loop {
             sleep(MEMBER_POLL).await;
@@ -314,7 +305,7 @@ impl Admin {
         }
     }
 
-    async fn check_maintenance(&self, node: NodeId) -> Result<(), ClientError> {
+    async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
         let on_node = self.count_copies(Some(node), drop).await?;
         match find_risk(node, &self.nodes().await?.storage, on_node, &self.settings().await?) {
             Some(risk) => Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk }),

@@ -6,18 +6,18 @@ use dfs_core::id::KeyId;
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::wire::metadata::{ListRevocations, RevokeKey, Revoked};
 
-impl Admin {
+impl Admin<'_> {
     /// Revokes a key for good. The metadata leader refuses it at once, and storage nodes after their next heartbeat. Returns
     /// false if it was revoked before.
     ///
     /// # Errors
     /// It is the key of this client.
-    pub async fn revoke_key(&self, key: KeyId) -> Result<bool, ClientError> {
+    pub async fn revoke_key(self, key: KeyId) -> Result<bool, ClientError> {
         self.0.ask_once(&RevokeKey { key }, Subject::Cluster).await
     }
 
     /// Returns the revocation list, oldest first.
-    pub async fn revocations(&self) -> Result<Vec<Revoked>, ClientError> {
+    pub async fn revocations(self) -> Result<Vec<Revoked>, ClientError> {
         let mut entries = Vec::new();
         loop {
             let page = self.0.leader.ask(&ListRevocations { first: entries.len() as u64 }, Subject::Cluster).await?;

@@ -40,9 +40,9 @@ impl UpgradeStatus {
     }
 }
 
-impl Admin {
+impl Admin<'_> {
     /// Returns the format level of the cluster, and the builds of its nodes.
-    pub async fn upgrade_status(&self) -> Result<UpgradeStatus, ClientError> {
+    pub async fn upgrade_status(self) -> Result<UpgradeStatus, ClientError> {
         let (level, nodes) = (self.status().await?.level, self.nodes().await?);
         let members = self.describe_members(&nodes.metadata).await;
         let metadata = nodes.metadata.iter().map(|member| member.address.node);
@@ -53,7 +53,7 @@ impl Admin {
     }
 
     /// Lets the metadata leader write a Raft snapshot with all changes so far, and waits for it.
-    pub async fn take_raft_snapshot(&self) -> Result<(), ClientError> {
+    pub async fn take_raft_snapshot(self) -> Result<(), ClientError> {
         let request = TakeSnapshot { index: self.status().await?.applied };
         while !self.0.leader.ask(&request, Subject::Cluster).await? {
             sleep(SNAPSHOT_POLL).await;
@@ -66,7 +66,7 @@ impl Admin {
     ///
     /// # Errors
     /// A node that is not removed lacks support for the level, or a metadata node does not respond.
-    pub async fn raise_level(&self, level: FormatLevel) -> Result<bool, ClientError> {
+    pub async fn raise_level(self, level: FormatLevel) -> Result<bool, ClientError> {
         self.0.ask_once(&RaiseLevel { level }, Subject::Cluster).await
     }
 }

@@ -255,7 +255,7 @@ impl Mirrors {
             if done.failed.values().any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_)))) {
                 return Err(MirrorRefusal::Superseded.into());
             }
-            done.check().map_err(MirrorError::Failed)
+            done.check().map_err(MirrorError::Rollback)
         };
         self.in_round(RoundStep::Restore, restore).await
     }

@@ -8,7 +8,6 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::settings::ClientSettings;
-use crate::operator::failure::Failure;
 use dfs_core::backoff::Backoff;
 use dfs_core::id::InodeId;
 use dfs_core::limit::MIRROR_REPORT_INTERVAL_MS;
@@ -37,6 +36,9 @@ const GIVE_UP_TRIES: (u32, u32) = (4, 64);
 const CONFLICTS_MAX: u32 = 5;
 /// Limit on a command's retries after a conflict with the service, which may not have stopped its own work yet.
 const TAKE_OVER_TRIES: u32 = 3;
+
+/// Converts an error into the message and advice that the runner reports to the leader.
+pub type DescribeMirrorError = fn(MirrorError) -> MirrorFailure;
 
 /// The process that runs one target.
 pub struct MirrorRunner<'r, C> {
@@ -83,7 +85,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
     /// Follows the source, whenever no other process does. Returns only when the key for the target is revoked. The future can be dropped
     /// at any time.
-    pub async fn run(mut self) {
+    pub async fn run(mut self, describe: DescribeMirrorError) {
         let now = Instant::now();
         let mut retry = Retry { failures: 0, round_due: now, verification_due: now, verification_failure: None };
         // `has_run` makes the first round start at once, because after a failback the checkpoint is older than its lag says.
@@ -115,12 +117,18 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                 continue;
             }
             has_run = true;
-            self.take_turn(status, target, &mut retry).await;
+            self.take_turn(status, target, &mut retry, describe).await;
         }
     }
 
     /// Runs a round, and then a verification if that is due.
-    async fn take_turn(&mut self, status: &MirrorStatus, target: &TargetRole, retry: &mut Retry) {
+    async fn take_turn(
+        &mut self,
+        status: &MirrorStatus,
+        target: &TargetRole,
+        retry: &mut Retry,
+        describe: DescribeMirrorError,
+    ) {
         let limits = self.limits;
         // Give up a goal that the target refuses only at growing intervals, because giving up loses the work done on it.
         let tries = retry.failures + 1;
@@ -137,7 +145,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             retry.failures += 1;
             let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
             retry.round_due = Instant::now() + pause;
-            self.activity.failure = failure_of(error, retry.failures).or(self.activity.failure.take());
+            self.activity.failure = failure_of(error, retry.failures, describe).or(self.activity.failure.take());
             return;
         }
         retry.failures = 0;
@@ -153,7 +161,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                 tracing::error!(%name, %difference, "the mirror differs from its source");
             }
             retry.verification_due = Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
-            retry.verification_failure = outcome.err().and_then(|error| failure_of(error, 1));
+            retry.verification_failure = outcome.err().and_then(|error| failure_of(error, 1, describe));
         }
         self.activity.failure.clone_from(&retry.verification_failure);
     }
@@ -267,12 +275,12 @@ fn is_conflict(error: &MirrorError) -> bool {
 }
 
 /// Logs `error` after `tries` failed tries in a row, and returns the failure to report. Returns `None` for a pause or a few conflicts.
-fn failure_of(error: MirrorError, tries: u32) -> Option<MirrorFailure> {
+fn failure_of(error: MirrorError, tries: u32, describe: DescribeMirrorError) -> Option<MirrorFailure> {
     if is_conflict(&error) && tries <= CONFLICTS_MAX || error.refusal() == Some(&MirrorRefusal::Paused) {
         tracing::info!(%error, "the work was stopped");
         return None;
     }
-    let Failure { message, hint, .. } = error.into();
-    tracing::warn!("{message}");
-    Some(MirrorFailure { message, advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()) })
+    let failure = describe(error);
+    tracing::warn!("{}", failure.message);
+    Some(failure)
 }

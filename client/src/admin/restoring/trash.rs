@@ -1,10 +1,10 @@
 //! Counts and purges selected items of the trash.
 
 use super::TrashListing;
+use crate::admin::selection::Selection;
 use crate::files::error::ClientError;
 use crate::files::removal::Removal;
 use crate::files::tree::Tree;
-use crate::operator::naming::remote_path::Selection;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{DeletedFile, Purged, RemovalReason};
 use std::time::Duration;

@@ -4,7 +4,6 @@ use crate::files::cluster::ClusterFileError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::health::RefusalCause;
-use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::SnapshotRefusal;
@@ -249,11 +248,6 @@ pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
         }
         other => other.into(),
     }
-}
-
-/// Returns the failure for a node that the cluster does not have.
-pub fn no_such_node(node: NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::admin::mirror::MirrorError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::MirrorRefusal;
+use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
 const RESYNC: &str = "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
 const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and `dfs-cli mirror add` here with its invitation";
@@ -22,7 +22,12 @@ impl From<MirrorError> for Failure {
             ),
             MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
             MirrorError::Local(error) => error.into(),
-            MirrorError::Failed(failure) => failure,
+            MirrorError::Snapshot(error) => error.into(),
+            MirrorError::Rollback(error) => error.into(),
+            MirrorError::Caller(error) => match error.downcast::<Failure>() {
+                Ok(failure) => *failure,
+                Err(_) => Failure::new(FailureKind::Other, message),
+            },
             MirrorError::Name { cause, .. } => Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) },
             MirrorError::Source(error) => {
                 let hint = match (&error, error.kind()) {
@@ -52,5 +57,22 @@ impl From<MirrorError> for Failure {
             MirrorError::OrdinaryUser(_) => refused("choose a new name for the other site"),
             MirrorError::Diverged(_) => Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into())),
         }
+    }
+}
+
+/// Converts the error of a round or a verification into the message and advice that `status` shows.
+pub fn of_mirror(error: MirrorError) -> MirrorFailure {
+    let Failure { message, hint, .. } = error.into();
+    MirrorFailure { message, advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_callers_failure_keeps_its_kind_and_advice() {
+        let failure = Failure::new(FailureKind::LocalFile, "cannot write the key").hint("free some space");
+        assert_eq!(Failure::from(MirrorError::Caller(failure.clone().into())), failure);
     }
 }

@@ -4,6 +4,7 @@
 //! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
 //! must not begin like that of a cluster.
 
+use crate::admin::selection::Selection;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::operator::failure::{Failure, FailureKind, where_to_look};
@@ -28,15 +29,6 @@ pub struct RemotePath {
     has_slash: bool,
     /// True if neither `dfs:` nor `CLUSTER:` nor an option says that this is a name in a cluster.
     is_bare: bool,
-}
-
-/// The names in a cluster that a command works on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selection {
-    /// The file with exactly this name.
-    File(FileName),
-    /// All names that begin with this text. If it ends with a slash, that is a directory with everything below it.
-    Prefix(NameBytes),
 }
 
 /// Splits `dfs:` or `CLUSTER:` off an argument that begins with one of them. The cluster is absent for `dfs:`.
@@ -204,19 +196,6 @@ impl Selection {
             Selection::Prefix(directory) => format!("below {directory}"),
         };
         selections.iter().map(place).collect::<Vec<_>>().join(" or ")
-    }
-
-    /// Returns the text with which the selected names begin.
-    pub fn text(&self) -> NameBytes {
-        match self {
-            Selection::File(name) => name.into(),
-            Selection::Prefix(prefix) => prefix.clone(),
-        }
-    }
-
-    /// Returns true if one file is selected.
-    pub fn is_file(&self) -> bool {
-        matches!(self, Selection::File(_))
     }
 }
 

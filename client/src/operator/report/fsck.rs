@@ -1,15 +1,13 @@
 //! The report about files that lack replicas, according to the metadata.
 
 use super::ReferenceReport;
-use dfs_core::id::{InodeId, NodeName};
+use crate::admin::cluster::ReferencesAtRisk;
+use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The sums over each reference's blobs, keyed by the reference's display text.
-pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
+use std::collections::BTreeSet;
 
 /// The chunks of the cluster, and the files whose chunks are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -106,12 +104,4 @@ impl From<ChunkTotals> for ChunksAtRisk {
             misplaced_chunks: totals.misplaced,
         }
     }
-}
-
-/// Returns the names of the storage nodes whose replicas may count although they are missing.
-#[must_use]
-pub fn unchecked_nodes(nodes: &[StorageNodeInfo]) -> Vec<String> {
-    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
-    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
-    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
 }

@@ -2,7 +2,7 @@
 
 use super::moment::{span, utc};
 use super::rfc3339;
-use crate::admin::mirror::MirrorVerification;
+use crate::admin::mirror::{MirrorVerification, mirror_name};
 use dfs_core::time::whole_milliseconds;
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{MirrorRole, MirrorStatus, MirrorWork};
@@ -132,15 +132,6 @@ impl From<&MirrorStatus> for MirrorReport {
             differences: verified.map(|verdict| verdict.differences),
         }
     }
-}
-
-/// Returns the name of a mirrored directory, or its id if the name is hidden.
-#[must_use]
-pub fn mirror_name(status: &MirrorStatus) -> String {
-    status
-        .directory
-        .as_ref()
-        .map_or_else(|| format!("the directory {}", status.place.root), |name| name.or_root().to_string())
 }
 
 /// Describes the progress of a round or a verification.

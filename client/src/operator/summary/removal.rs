@@ -1,8 +1,8 @@
 //! The messages of a deletion: the confirmation prompt and the result.
 
+use crate::admin::selection::Selection;
 use crate::files::removal::Removal;
 use crate::operator::failure::{Failure, FailureKind, check_complete};
-use crate::operator::naming::remote_path::Selection;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};
 

@@ -123,7 +123,8 @@ impl Bench {
         match task {
             SnapshotTask::Take => {
                 progress.has_snapshots.set(true);
-                let take = async |number: u64| snapshots.create(&number.to_string()).await.map(|_| 0);
+                let take =
+                    async |number: u64| snapshots.create(&number.to_string()).await.map(|_| 0).map_err(Failure::from);
                 repeat(1, SNAPSHOTS, Duration::MAX, take).await
             }
             SnapshotTask::WriteBeside => {
@@ -148,7 +149,11 @@ impl Bench {
             }
             SnapshotTask::Restore => {
                 let request = RollbackRequest { snapshot: LAST.to_owned(), part: None, to: None };
-                self.repeat(1, 1, async |_| snapshots.roll_back(&request, &|| ()).await?.check().map(|()| 0)).await
+                self.repeat(1, 1, async |_| {
+                    snapshots.roll_back(&request, &|| ()).await?.check()?;
+                    Ok(0)
+                })
+                .await
             }
             SnapshotTask::Free => self.free_beside_writes(parallel).await,
             SnapshotTask::WriteMeanwhile => Ok(progress.written_meanwhile.take().expect("the task before has run")),

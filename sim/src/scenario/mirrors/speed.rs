@@ -81,7 +81,7 @@ async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
     tokio::select! {
         biased;
         written = write => written,
-        () = Box::pin(MirrorRunner::new(&client, direction.target.root, "first", &connect).run()) => Verdict::Err("the service has ended".into()),
+        () = Box::pin(MirrorRunner::new(&client, direction.target.root, "first", &connect).run(dfs_client::failure::of_mirror)) => Verdict::Err("the service has ended".into()),
     }?;
     Ok(longest)
 }

@@ -114,7 +114,7 @@ impl Stage<'_> {
                         .snapshots(Some(FileName::new(name)?))
                         .create("s")
                         .await
-                        .map_err(|failure| failure.message)?;
+                        .map_err(|error| error.to_string())?;
                     client.tree().delete(whole.clone(), None).await?;
                     client.tree().purge(&whole, true).await?;
                     text = format!("{name}/.snapshots/s/{}", key.name);
@@ -236,7 +236,7 @@ impl Stage<'_> {
     pub async fn take_snapshot(&self, directory: &str, name: &str) {
         let take = async {
             let snapshots = self.observer().snapshots(Some(FileName::new(directory)?));
-            Ok(snapshots.create(name).await.map_err(|failure| failure.message)?)
+            Ok(snapshots.create(name).await.map_err(|error| error.to_string())?)
         };
         self.step(format_args!("take the snapshot {name} of {directory}"), take).await;
     }

@@ -95,7 +95,7 @@ impl<'w> SharedTree<'w> {
                 self.record("take", "unknown");
             }
             taken => {
-                taken.map_err(|failure| failure.message)?;
+                taken.map_err(|error| error.to_string())?;
                 self.record("take", "done");
                 self.snapshots.push(TakenSnapshot { tree, name, model: self.model.without_programs(), entries });
             }

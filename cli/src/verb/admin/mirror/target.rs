@@ -270,7 +270,7 @@ impl PromoteArgs {
             }
             let finish = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
-                promote(mirrors).await.map_err(MirrorError::Failed)
+                promote(mirrors).await.map_err(|failure: Failure| MirrorError::Caller(failure.into()))
             };
             here.take_over(false, &show_progress, finish).await
         })

@@ -128,7 +128,7 @@ impl NodeArgs {
         if let Some(node) = &self.node {
             return Ok(vec![client.admin().storage_node(client.admin().resolve(node).await?).await?]);
         }
-        client.admin().storage_nodes_at(self.host.as_deref(), self.zone.as_deref()).await
+        Ok(client.admin().storage_nodes_at(self.host.as_deref(), self.zone.as_deref()).await?)
     }
 }
 
@@ -254,7 +254,8 @@ impl RemoveArgs {
                     lost.map(|only| format!(", and with it {only}")).unwrap_or_default()
                 ));
             }
-            if let Err(Failure { kind: FailureKind::Refused, .. }) = client.admin().check_stripes_fit(&[]).await {
+            let stripe_check = client.admin().check_stripes_fit(&[]).await.map_err(Failure::from);
+            if let Err(Failure { kind: FailureKind::Refused, .. }) = stripe_check {
                 note("warning: too few disks are left for the stripes of coded files; these are degraded until you add one");
             }
             if let Some((host, prepared)) = host.zip(prepared) {

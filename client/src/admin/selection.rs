@@ -1,0 +1,27 @@
+//! The [`Selection`] of names for a job: one file, or all names with a prefix.
+
+use dfs_core::name::{FileName, NameBytes};
+
+/// The names in a cluster that a command works on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// The file with exactly this name.
+    File(FileName),
+    /// All names that begin with this text. If it ends with a slash, that is a directory with everything below it.
+    Prefix(NameBytes),
+}
+
+impl Selection {
+    /// Returns the text with which the selected names begin.
+    pub fn text(&self) -> NameBytes {
+        match self {
+            Selection::File(name) => name.into(),
+            Selection::Prefix(prefix) => prefix.clone(),
+        }
+    }
+
+    /// Returns true if one file is selected.
+    pub fn is_file(&self) -> bool {
+        matches!(self, Selection::File(_))
+    }
+}

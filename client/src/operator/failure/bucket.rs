@@ -1,0 +1,17 @@
+//! Explains why a bucket that looks empty cannot be removed.
+
+use crate::files::bucket::Buckets;
+use crate::files::error::ClientError;
+use dfs_core::id::InodeId;
+
+impl Buckets<'_> {
+    /// Returns what to do if the removal of a bucket failed because of a file that no listing of objects shows.
+    pub async fn explain_not_empty(self, bucket: InodeId, error: &ClientError) -> Option<String> {
+        let name = self.find_hidden_file(bucket, error).await?;
+
+        Some(format!(
+            "the bucket still has {name}, which is a link or another file that S3 cannot show; \
+             remove it with `dfs-cli rm`"
+        ))
+    }
+}

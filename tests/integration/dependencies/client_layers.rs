@@ -1,0 +1,161 @@
+//! Checks that the layers of `client` import one way, and that only the top layer names `dfs-cli`. See ADR 0070.
+//!
+//! The check reads the sources as text, and relies on the layout that rustfmt gives them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The folders of `client/src`, from the lowest layer to the highest.
+const LAYERS: [&str; 3] = ["files", "admin", "operator"];
+
+struct SourceFile {
+    /// The path below `client/src`.
+    path: String,
+    text: String,
+}
+
+impl SourceFile {
+    /// Returns the index of the file's layer in [`LAYERS`].
+    fn layer(&self) -> usize {
+        let layer = LAYERS.iter().position(|name| *name == first_word(&self.path));
+        layer.unwrap_or_else(|| panic!("{} must be in one of {LAYERS:?}", self.path))
+    }
+
+    /// Returns the lines that are not comments. A doc comment may link to a higher layer.
+    fn code(&self) -> impl Iterator<Item = &str> {
+        self.text.lines().filter(|line| !line.trim_start().starts_with("//"))
+    }
+
+    /// Returns the word after each occurrence of `prefix` in the code.
+    fn words_after(&self, prefix: &str) -> Vec<&str> {
+        self.code().flat_map(|line| line.split(prefix).skip(1)).map(first_word).collect()
+    }
+
+    /// Returns the public methods that this file adds to any of `types`.
+    fn methods_of(&self, types: &BTreeSet<&str>) -> Vec<&str> {
+        let mut methods = Vec::new();
+        let mut is_in_impl = false;
+
+        for line in self.code() {
+            if line.starts_with("impl") {
+                is_in_impl = line.split([' ', ':']).any(|word| types.contains(first_word(word)));
+            } else if line == "}" {
+                is_in_impl = false;
+            } else if is_in_impl && line.starts_with("    pub") {
+                methods.extend(line.split(" fn ").nth(1).map(first_word));
+            }
+        }
+
+        methods
+    }
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap_or_default()
+}
+
+/// Reads all sources of `client`, except the crate's root and the samples for tests.
+fn read_sources() -> Vec<SourceFile> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src");
+    let mut pending = vec![root.clone()];
+    let mut sources = Vec::new();
+
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            let entries = std::fs::read_dir(&path).expect("the directory is readable");
+            pending.extend(entries.map(|entry| entry.expect("an entry").path()));
+        } else {
+            let text = std::fs::read_to_string(&path).expect("the file is readable");
+            let path = path.strip_prefix(&root).expect("a path below the root").display().to_string();
+            sources.push(SourceFile { path, text });
+        }
+    }
+
+    sources.retain(|file| file.path != "lib.rs" && file.path != "sample.rs");
+    sources
+}
+
+/// Returns the methods that higher layers add to the types that `layer` can use. Calling one needs no import.
+fn methods_above(sources: &[SourceFile], layer: usize) -> BTreeSet<&str> {
+    let mut types = BTreeSet::new();
+    let mut functions = BTreeSet::new();
+    for file in sources.iter().filter(|file| file.layer() <= layer) {
+        types.extend(file.words_after("struct "));
+        types.extend(file.words_after("enum "));
+        functions.extend(file.words_after("fn "));
+    }
+
+    // Skip the names that exist on both sides, because the text of a call does not show which one it means.
+    let higher_files = sources.iter().filter(|file| file.layer() > layer);
+    higher_files.flat_map(|file| file.methods_of(&types)).filter(|name| !functions.contains(name)).collect()
+}
+
+/// Returns one sentence for each rule that a file breaks.
+fn violations_in(file: &SourceFile, higher_methods: &BTreeSet<&str>) -> Vec<String> {
+    let path = &file.path;
+    let mut violations = Vec::new();
+
+    // A path must name its layer, because the crate's root re-exports the types of all layers.
+    for module in file.words_after("crate::") {
+        if !LAYERS[..=file.layer()].contains(&module) {
+            violations.push(format!("{path} uses crate::{module}"));
+        }
+    }
+
+    let path_to_root = "super::".repeat(path.split('/').count());
+    if file.code().any(|line| line.contains(&path_to_root)) {
+        violations.push(format!("{path} leaves its layer with super"));
+    }
+
+    for method in higher_methods {
+        let calls = [format!(".{method}("), format!("::{method}("), format!("::{method})")];
+        if calls.iter().any(|call| file.text.contains(call) && file.code().any(|line| line.contains(call))) {
+            violations.push(format!("{path} calls {method}, a method of a higher layer"));
+        }
+    }
+
+    if file.text.contains("dfs-cli") {
+        violations.push(format!("{path} names dfs-cli"));
+    }
+
+    violations
+}
+
+/// Checks all layers below the top one, which may use everything.
+fn violations(sources: &[SourceFile]) -> Vec<String> {
+    let mut violations = Vec::new();
+
+    for layer in 0..LAYERS.len() - 1 {
+        let higher_methods = methods_above(sources, layer);
+        for file in sources.iter().filter(|file| file.layer() == layer) {
+            violations.extend(violations_in(file, &higher_methods));
+        }
+    }
+
+    violations
+}
+
+#[test]
+fn the_layers_of_the_client_import_one_way() {
+    let violations = violations(&read_sources());
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn each_kind_of_violation_is_found() {
+    for (path, text, expected) in [
+        ("files/new.rs", "use crate::admin::cluster::Admin;", "uses crate::admin"),
+        ("admin/new.rs", "use crate::operator::failure::Failure;", "uses crate::operator"),
+        ("files/new.rs", "use crate::Admin;", "uses crate::Admin"),
+        ("files/new.rs", "use crate::{Admin, Client};", "uses crate::"),
+        ("files/new.rs", "use super::super::Admin;", "leaves its layer with super"),
+        ("files/new.rs", "client.admin();", "calls admin, a method of a higher layer"),
+        ("admin/new.rs", "leaderless.diagnosis();", "calls diagnosis, a method of a higher layer"),
+        ("admin/new.rs", "// See `dfs-cli status`.", "names dfs-cli"),
+    ] {
+        let mut sources = read_sources();
+        sources.push(SourceFile { path: path.to_owned(), text: text.to_owned() });
+
+        assert_eq!(violations(&sources), [format!("{path} {expected}")]);
+    }
+}
